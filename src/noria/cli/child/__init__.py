@@ -19,6 +19,9 @@ COMMANDS: Final = {
         "child.money:leave", "Move all of an account's money to the main chain, whatever the operator does."
     ),
     "force": Lazy("child.force:force", "Run a payment or a contract call that the operator ignores."),
+    "deliver": Lazy(
+        "child.deliver:deliver", "Carry one request or letter to its end, in place of the courier."
+    ),
     "start": Lazy(
         "child.node_commands:start", "Create a child chain and operate it, or continue with an existing one."
     ),

@@ -86,3 +86,7 @@ class Terms:
             show_default="10",
         ),
     ] = None
+    courier: Annotated[bool, typer.Option(help="Carry the child's requests, messages and tokens.")] = True
+    courier_money: Annotated[
+        str, typer.Option(help="What the courier's own account gets, once.", metavar="AMOUNT")
+    ] = "10 NOR"

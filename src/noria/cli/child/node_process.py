@@ -24,13 +24,16 @@ from noria.childchain.client.progress import Step, print_step
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
+from noria.cli.child.courier import hire
 from noria.cli.child.node_options import FIRST_PORT, Serving
 from noria.cli.shared.errors import BadArgument, CommandError, describe
 from noria.cli.shared.version import client_version
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
+from noria.portal.courier.service import Courier
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.background import race
 from noria.primitives.times import format_duration
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
@@ -106,10 +109,17 @@ async def state_of(access: RpcAccess, child: KnownChild) -> ChildState:
     return state
 
 
-async def serve(access: RpcAccess, child: KnownChild, config: ChildConfig, serving: Serving) -> None:
-    """Run a node and its RPC server until a signal arrives."""
+async def serve(
+    access: RpcAccess,
+    child: KnownChild,
+    config: ChildConfig,
+    serving: Serving,
+    courier_money: int | None = None,
+) -> None:
+    """Run a node and its RPC server until a signal arrives. With `courier_money`, also run the courier."""
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     async with open_child(access, config, print_line) as node:
+        courier = await hire(node, courier_money)
         server = await _listen(node, child, serving)
         try:
             if node.operator is not None:
@@ -118,8 +128,8 @@ async def serve(access: RpcAccess, child: KnownChild, config: ChildConfig, servi
                 loop.add_signal_handler(number, stop.set)
             gc.freeze()  # Otherwise each full collection under load walks all imported modules.
             gc.set_threshold(COLLECTION_OBJECTS)
-            _announce(node, child, server, access.url, serving)
-            await node.run(stop)
+            _announce(node, child, server, access.url, serving, courier)
+            await (node.run(stop) if courier is None else race(node.run(stop), courier.run()))
         finally:
             # Let a second Ctrl-C interrupt the graceful shutdown.
             for number in _SIGNALS:
@@ -170,7 +180,14 @@ async def _listen(node: ChildNode, child: KnownChild, serving: Serving) -> RpcSe
             return server
 
 
-def _announce(node: ChildNode, child: KnownChild, server: RpcServer, parent: str, serving: Serving) -> None:
+def _announce(
+    node: ChildNode,
+    child: KnownChild,
+    server: RpcServer,
+    parent: str,
+    serving: Serving,
+    courier: Courier | None,
+) -> None:
     account, chain_id = node.replica.history.operator, node.chain.engine.chain_id
     operator = None if account is None else checksum_address(account)
     if serving.json_output:
@@ -184,6 +201,7 @@ def _announce(node: ChildNode, child: KnownChild, server: RpcServer, parent: str
         "Operator": operator or "none",
         "Bond": node.state and format_amount(node.state.bond),
         "Price": node.operator and f"{format_amount(node.operator.price, 'gwei')} per gas",
+        "Courier": courier and checksum_address(courier.address),
         "Head": f"block {node.chain.head.number}",
         "Storage": node.config.folder,
     }

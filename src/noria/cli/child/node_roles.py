@@ -36,6 +36,7 @@ from noria.childchain.operator.creation import create_child, created_child, crea
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
+from noria.cli.child.courier import dismiss
 from noria.cli.child.node_options import Serving, Terms
 from noria.cli.child.node_process import WaitPrinter, flush, folder_of, print_line, serve, state_of
 from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
@@ -68,6 +69,7 @@ async def start(
     is_new: bool,
 ) -> None:
     """Create a child unless it exists, and operate it."""
+    courier_money = _courier_money(terms)
     async with connected(parent, pays=True, child=reference) as access:
         child = lookup_child(access.genesis_root, reference)
         record = child_folder(access.genesis_root, 0).with_name("creations") / f"{reference}.json"
@@ -106,13 +108,14 @@ async def start(
                 f"warning: the rate stays {limits.rate:,} gas per second; --rate applies to a new child"
             )
         policy = await _policy(access, terms, limits)
-        await serve(access, child, _operator_config(child, data_dir, key, policy), serving)
+        await serve(access, child, _operator_config(child, data_dir, key, policy), serving, courier_money)
 
 
 async def take(
     reference: str, parent: str | None, key: PrivateKey, data_dir: Path | None, terms: Terms, serving: Serving
 ) -> None:
     """Become a child's operator, and operate it."""
+    courier_money = _courier_money(terms)
     async with connected(parent, pays=True, child=reference) as access:
         child = find_child(access.genesis_root, reference)
         policy = await _policy(access, terms, await read_limits(access, child.number))
@@ -130,7 +133,7 @@ async def take(
                     await take_over(follower, sender, bond, WaitPrinter())
                 finally:
                     await follower.close()
-        await serve(access, child, config, serving)
+        await serve(access, child, config, serving, courier_money)
 
 
 async def follow(
@@ -163,6 +166,8 @@ async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: 
         child, account = find_child(access.genesis_root, reference), checksum_address(key.address)
         state = await state_of(access, child)
         if state.bond_owner != key.address and not await read_owed(access, key.address):
+            if await dismiss(access, child, key, folder_of(child, data_dir, "operator")):
+                return
             raise CommandError(
                 f"{account} has no bond on {child.label}: it was returned or slashed, or another key has it"
             )
@@ -178,6 +183,7 @@ async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: 
                 raise CommandError(f"the last blocks are not committed, so repeat this command: {reason}")
             await recover_bond(node.follower, node.sender, WaitPrinter())
             left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
+        await dismiss(access, child, key, config.folder)
         print(f"Retired from {child.label}: {account} has {exact_amount(await access.balance(key.address))}")
         if left:
             print(remainder(left, (await access.head()).base_fee, child.reference))
@@ -218,6 +224,10 @@ async def _rate(access: RpcAccess, rate: int | None) -> int | None:
     if rate is not None:
         raise BadArgument("--rate: this main chain does not have the fork safeguards yet: omit the option")
     return None
+
+
+def _courier_money(terms: Terms) -> int | None:
+    return amount_option(terms.courier_money, "--courier-money") if terms.courier else None
 
 
 def _bond(terms: Terms, least: int) -> int:

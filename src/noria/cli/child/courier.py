@@ -1,0 +1,58 @@
+"""Joins the courier to an operator's node, and returns its money at the end. Import it lazily."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from noria.bindings.access import ChainAccessError, ParentAccess
+from noria.bindings.unblocking_sender import parent_sender
+from noria.childchain.client.leaving import leave
+from noria.childchain.client.names import KnownChild
+from noria.childchain.client.progress import Step, print_step
+from noria.childchain.client.session import Session
+from noria.childchain.hub.views import has_portal
+from noria.childchain.node.service import ChildNode
+from noria.childchain.replica.chain import Replica
+from noria.execution.chain import TRANSFER_GAS
+from noria.portal.courier.account import CourierAccount, courier_key
+from noria.portal.courier.service import Courier
+from noria.primitives.amounts import format_amount
+from noria.primitives.keys import PrivateKey
+
+
+async def hire(node: ChildNode, money: int | None) -> Courier | None:
+    """Return the node's courier with its first `money`, unless that is None or the child has no `Portal`."""
+    key, replica = node.config.key, node.replica
+    if (
+        money is None
+        or key is None
+        or node.sender is None
+        or not await has_portal(replica.access, replica.child)
+    ):
+        return None
+    account = CourierAccount(node, key, money)
+    try:
+        await account.fund(node.sender)
+    except ChainAccessError as error:
+        print_step(Step("warning: the courier did not get its money", f"{error}; the next start tries again"))
+    return Courier(node, account)
+
+
+async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey, folder: Path) -> bool:
+    """Move the courier's money on both chains to the operator. Return False if it cannot pay for that."""
+    key = courier_key(operator, child.number)
+
+    async def spare() -> int:
+        gas = TRANSFER_GAS * (2 * (await access.head()).base_fee + await access.tip())
+        return balance - gas if (balance := await access.balance(key.address)) > 10 * gas else 0
+
+    if not await spare():
+        return False
+    print_step(Step("returning the courier's money"))
+    async with await Replica.open(access, child.number, folder) as replica:
+        for problem in (await leave(Session(replica, child, key, print_step))).problems:
+            print_step(Step("warning: some of the courier's money stays on the child", problem))
+    amount = await spare()
+    await parent_sender(access, key).send_call(operator.address, b"", amount, gas=TRANSFER_GAS)
+    print_step(Step(f"the courier has returned {format_amount(amount)}"))
+    return True

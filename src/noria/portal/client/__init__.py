@@ -1,0 +1,1 @@
+"""A user's operations on requests and letters."""

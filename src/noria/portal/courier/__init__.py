@@ -1,0 +1,1 @@
+"""The courier that an operator's node runs (docs/operate/child-operating.md)."""

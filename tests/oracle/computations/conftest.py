@@ -1,1 +1,0 @@
-from tests.oracle.sources.conftest import sandbox  # noqa: F401

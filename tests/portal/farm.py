@@ -1,0 +1,211 @@
+"""Real operators and couriers on an in-process main chain with the stand-in panel. Time passes in rounds."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+
+from noria.bindings.market.calls import call_data
+from noria.bindings.portal import calls
+from noria.bindings.portal.events import decode_event
+from noria.bindings.sending import TransactionSender
+from noria.bindings.transactions import sign_transaction
+from noria.childchain.client.names import KnownChild
+from noria.childchain.client.session import Session
+from noria.childchain.hub import calls as hub
+from noria.childchain.hub.limits import RATE_MAX
+from noria.childchain.node.service import ChildConfig, open_child
+from noria.childchain.operator.policy import Policy
+from noria.childchain.replica.chain import Replica
+from noria.execution.spec.hub_parameters import MAIN_HUB
+from noria.execution.system_contracts import ORACLE_HUB, PORTAL
+from noria.node.dev.oracle import StandIn, StandInConfig
+from noria.oracle.hub.calls import publish_call
+from noria.oracle.sources.document import build_source
+from noria.oracle.stand_in import chosen_result
+from noria.oracle.terms import Kind
+from noria.portal.courier.account import CourierAccount, OperatorAccess
+from noria.portal.courier.service import Courier
+from noria.portal.tracking import locate
+from noria.primitives.addresses import create_address
+from noria.primitives.types import NOR
+from tests.childchain.operator.shop import settle
+from tests.childchain.parent import KEYS, local_parent
+from tests.contracts.portal.world import CALLED, creation_code
+
+OPERATOR, ALICE, STRANGER = KEYS[:3]
+HUB = replace(MAIN_HUB, block_seconds=0)
+BUDGET = NOR // 20
+GAS = 200_000
+ROUNDS_MAX = 120
+
+
+def page_source(title="Rain", **fields):
+    page = {"url": "https://127.0.0.1/{city}", "path": "$.value"}
+    return build_source({"noria": "source/1", "title": title, "get": [page], "returns": "text", **fields}, "")
+
+
+RAIN = page_source()
+
+
+class Chain:
+    """What Alice does on either chain."""
+
+    async def send(self, data, value=0, to=PORTAL, key=ALICE):
+        result = await TransactionSender(self.access, key).send_call(to, data, value)
+        return [decode_event(log) for log in result.logs if log.address == PORTAL]
+
+    async def install(self, name="client"):
+        nonce, fields = (
+            await self.access.nonce(ALICE.address),
+            {"tip": 10**9, "fee": 10**10, "gas": 3_000_000},
+        )
+        code = creation_code(name)
+        raw = sign_transaction(
+            ALICE, chain_id=self.access.chain_id, nonce=nonce, to=b"", value=0, data=code, **fields
+        )
+        await self.execution.wait_for_transaction(await self.access.send(raw), 120)
+        return create_address(ALICE.address, nonce)
+
+    async def behave(self, mode):
+        await self.send(call_data("set(uint256,bool,bytes)", mode, False, b""), to=self.client)
+
+    async def ask(self, budget=BUDGET, source=RAIN, gas=GAS):
+        data = calls.ask_call(source.name, b"city=Leeds", gas, ALICE.address)
+        return (await self.send(call_data("run(address,bytes)", PORTAL, data), budget, self.client))[0]
+
+    async def message(self, target, value=BUDGET):
+        return (await self.send(calls.send_call(target.number, target.client, b"hello", GAS), value))[0]
+
+    async def callbacks(self):
+        return await self.access.logs([self.client], [[CALLED]], 0, (await self.access.head()).number)
+
+
+class Child(Chain):
+    def __init__(self, farm, number):
+        self.farm, self.number, self.node, self.courier = farm, number, None, None
+        self._running = AsyncExitStack()
+
+    async def start(self, *, courier=True, money=10 * NOR):
+        parent, policy = self.farm.parent, Policy.of(HUB.force_seconds, 0, lag_seconds=3_600)
+        folder = self.farm.folder / f"child{self.number}"
+        config = ChildConfig(child=self.number, folder=folder, key=OPERATOR, policy=policy, clock=parent.now)
+        self.node = node = await self._running.enter_async_context(open_child(parent.access, config))
+        self._running.callback(asyncio.create_task(node.operator.sequencer.run()).cancel)
+        self.access, self.execution = OperatorAccess(node), node.chain
+        self.account = CourierAccount(node, OPERATOR, money)
+        if courier:
+            await self.account.fund(node.sender)
+            self.courier = Courier(node, self.account)
+            self._running.push_async_callback(self.courier.close)
+        await settle(node)
+
+    async def kill(self):
+        """Stop without a last step."""
+        self.node = self.courier = None
+        await self._running.aclose()
+
+    async def wealth(self):
+        """Return the courier's money on both chains."""
+        return sum([await each.balance(self.account.address) for each in (self.access, self.farm.access)])
+
+    async def user(self, url=None, key=ALICE):
+        folder = self.farm.folder / f"user{len(self.farm.users)}"
+        replica = await Replica.open(self.farm.access, self.number, folder)
+        await self.farm.stack.enter_async_context(replica)
+        known = KnownChild(self.farm.access.genesis_root, self.number, "farm", url)
+        self.farm.users.append(User(self.farm, replica, known, key))
+        return self.farm.users[-1]
+
+
+class User(Session):
+    """Waits for a round, or for hours at once if the wait is that long."""
+
+    def __init__(self, farm, replica, child, key):
+        self.farm, self.steps, self.rounds = farm, [], 0
+        super().__init__(replica, child, key, self.steps.append, farm.parent.now)
+
+    async def pause(self):
+        self.rounds += 1
+        assert self.rounds < ROUNDS_MAX, self.log
+        await self.farm.round()
+        if self._shown and (left := (self._shown.ends or 0) - self.now()) > 0:
+            await self.farm.parent.advance(left if self.rounds % 6 == 0 else 1)
+
+    @property
+    def log(self):
+        return "\n".join(map(str, self.steps))
+
+
+class Farm(Chain):
+    """The main chain."""
+
+    number = 0
+
+    def __init__(self, parent, folder, stack):
+        self.parent, self.folder, self.stack = parent, folder, stack
+        self.access, self.execution, self.children, self.users = parent.access, parent.chain, [], []
+        self.panel, self.is_silent = None, False
+
+    async def seat_panel(self):
+        self.panel = StandIn(self.parent.chain, StandInConfig(sources=[("rain", RAIN)]))
+        self.stack.push_async_callback(self.panel.stop)
+        self.panel._follower.cancel()  # It answers only in a round.
+        self.answer(b"wet")
+        await self.panel.prepare()
+
+    def answer(self, text, source=RAIN):
+        self.panel.chosen[source.name, None] = chosen_result(Kind.TEXT, text, b"")
+
+    async def publish(self, source):
+        self.answer(b"wet", source)
+        await self.send(publish_call(source.terms, source.data), to=ORACLE_HUB, key=STRANGER)
+
+    async def child(self, **settings):
+        await self.parent.transact(OPERATOR, hub.create_call(RATE_MAX, portal=True), HUB.bond_min_wei)
+        self.children.append(child := Child(self, len(self.children) + 1))
+        self.stack.push_async_callback(child.kill)
+        await self.parent.transact(ALICE, hub.deposit_call(child.number, ALICE.address), 100 * NOR)
+        await child.start(**settings)
+        child.client = await child.install()
+        return child
+
+    async def round(self):
+        """Let a second pass, and each node and courier finish one step."""
+        await self.parent.advance(1)
+        for child in self.children:
+            if child.node is not None:
+                await child.node.follower.settle()
+                await settle(child.node)
+            if child.courier is not None:
+                await asyncio.gather(*await child.courier.step())
+        if not self.is_silent:
+            await self.panel.answer()
+
+    async def rounds(self, count=8):
+        for _ in range(count):
+            await self.round()
+
+    async def status(self, id):
+        children = {each.number: each.access for each in self.children if each.node}
+        return await locate(id, {0: self.access, **children})
+
+    async def until(self, id, stage="done"):
+        """Return the number of rounds until an id reaches a stage."""
+        for count in range(ROUNDS_MAX):
+            if (status := await self.status(id)) and status.stage == stage:
+                return count
+            await self.round()
+        raise AssertionError(status and status.reason)
+
+    async def pass_window(self):
+        await self.rounds(3)
+        await self.parent.advance(HUB.window_seconds)
+
+
+@asynccontextmanager
+async def open_farm(folder):
+    async with local_parent(folder / "main", HUB) as parent, AsyncExitStack() as stack:
+        farm = Farm(parent, folder, stack)
+        await farm.seat_panel()
+        farm.client = await farm.install()
+        yield farm

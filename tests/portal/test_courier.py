@@ -1,0 +1,231 @@
+"""The operator's courier, with the real contracts and the real node."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from noria.bindings.portal import calls
+from noria.childchain.hub.calls import deposit_call
+from noria.execution.system_contracts import PORTAL
+from noria.portal.costs import letter_cost, request_cost
+from noria.portal.courier import service
+from noria.portal.courier.account import CourierAccount
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import NOR
+from tests.contracts.portal.world import BURN, REVERT
+from tests.portal.farm import ALICE, BUDGET, GAS, OPERATOR, RAIN, STRANGER, open_farm, page_source
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def farm(tmp_path):
+    async with open_farm(tmp_path) as opened:
+        yield opened
+
+
+@pytest.fixture
+async def child(farm):
+    return await farm.child()
+
+
+async def sent(farm, child):
+    """Return the number of the courier's transactions on the main chain."""
+    return await farm.access.nonce(child.account.address)
+
+
+def costly(fee):
+    return page_source(fee, fee=fee, owner=checksum_address(STRANGER.address))
+
+
+@pytest.mark.parametrize("gas", [0, GAS])
+async def test_the_least_budget_gets_an_answer_and_repays_the_courier(farm, child, gas):
+    wealth, tips = await child.wealth(), await child.access.balance(OPERATOR.address)
+    asked = await child.ask(await request_cost(farm.access, 1, RAIN.name, gas), gas=gas)
+    await farm.until(asked.id, "done" if gas else "callback_failed")
+    assert [b"wet" in log.data for log in await child.callbacks()] == [True] * bool(gas)
+    assert await child.wealth() > wealth
+    assert await child.access.balance(OPERATOR.address) > tips
+
+
+async def test_it_is_funded_once(farm, child):
+    assert await child.access.balance(child.account.address) == NOR
+    assert 8.99 * NOR < await farm.access.balance(child.account.address) < 9 * NOR
+    await child.kill()
+    await child.start(money=50 * NOR)
+    assert await child.wealth() < 10 * NOR
+
+
+async def test_it_is_not_funded_with_the_gas_for_proofs(farm):
+    child, balance = await farm.child(courier=False), await farm.access.balance(OPERATOR.address)
+    with capture_logs() as logs:
+        await CourierAccount(child.node, OPERATOR, balance - NOR // 100).fund(child.node.sender)
+    assert [each["event"] for each in logs] == ["courier_not_funded"]
+    assert await farm.access.balance(OPERATOR.address) == balance
+
+
+async def test_relay_from_the_operators_account(farm):
+    """Fees empty only the courier, which finishes its work and relays again once it has money."""
+    child = await farm.child(money=NOR // 11)
+    await farm.publish(dear := costly("0.011 NOR"))
+    await farm.publish(cheap := costly("0.01 NOR"))
+    bond_money = await farm.access.balance(OPERATOR.address)
+    skipped = await child.ask(NOR, dear)
+    asked = [await child.ask(NOR, cheap) for _ in range(4)]
+    with capture_logs() as logs:
+        await farm.rounds(12)
+    stages = [(await farm.status(each.id)).stage for each in asked]
+    assert set(stages) == {"done", "not_relayed"}
+    assert any("send money to" in each.get("reason", "") for each in logs)
+    assert bond_money - await farm.access.balance(OPERATOR.address) < NOR // 200
+    await farm.send(b"", NOR, child.account.address)
+    for each in asked:
+        await farm.until(each.id)
+    assert (await farm.status(skipped.id)).stage == "fee_too_high"
+
+
+async def test_the_budget_is_too_low(farm, child):
+    """The courier skips the request. If the requester relays it, it cannot hide the answer or profit."""
+    before, wealth = await sent(farm, child), await child.wealth()
+    asked = await child.ask(1)
+    short = await child.ask(calls.courier_allowance(GAS, 0))
+    await farm.rounds()
+    assert await sent(farm, child) == before
+    await farm.send(calls.relay_call(1, asked), NOR, key=STRANGER)
+    await farm.until(asked.id)
+    assert await child.wealth() >= wealth
+    assert (await farm.status(short.id)).stage == "budget_too_low"
+
+
+async def test_it_does_not_relay_what_could_expire_first(farm):
+    child = await farm.child(courier=False)
+    old = await child.ask()
+    await farm.rounds(2)
+    await farm.parent.advance(service.LAST_RELAY_SECONDS)
+    await child.kill()
+    await child.start()
+    await farm.until((await child.ask()).id)
+    assert (await farm.status(old.id)).stage == "not_relayed"
+
+
+async def test_it_expires_what_the_panel_ignores(farm, child):
+    farm.is_silent, wealth = True, await child.wealth()
+    asked = await child.ask()
+    await farm.until(asked.id, "with_panel")
+    await farm.parent.mine(100)
+    await farm.until(asked.id)
+    assert (await farm.status(asked.id)).letter.answer.error == b"expired"
+    assert await child.wealth() > wealth
+
+
+@pytest.mark.parametrize("stage", ["not_relayed", "with_panel", "not_forwarded", "in_inbox"])
+async def test_a_killed_courier_continues_and_pays_nothing_twice(farm, child, stage):
+    before, asked = await sent(farm, child), await child.ask()
+    farm.is_silent = stage == "with_panel"
+    await farm.until(asked.id, stage)
+    await child.kill()
+    await child.start()
+    farm.is_silent = False
+    await farm.until(asked.id)
+    assert await sent(farm, child) == before + 2
+
+
+async def test_the_operator_replaces_the_requests_block(farm, child):
+    """The courier loses the first relay, forwards nothing for it, and serves the new id."""
+    before, old = await sent(farm, child), await child.ask()
+    await farm.parent.advance(1)
+    child.node.replica.history.head = await farm.access.head()
+    for task in await child.courier.step():
+        await task
+    assert (await farm.status(old.id)).stage == "with_panel"
+    await farm.parent.advance(3_700)
+    await farm.rounds(12)
+    [callback] = await child.callbacks()
+    assert callback.data[:32] != old.id
+    assert (await farm.status(callback.data[:32])).is_done
+    assert await sent(farm, child) == before + 3
+
+
+async def test_the_main_chain_reorganises_past_the_anchor(farm, child):
+    """The operator replaces the delivery, and the callback gets the second answer."""
+    farm.is_silent, asked = True, await child.ask()
+    await farm.until(asked.id, "with_panel")
+    await farm.rounds(2)
+    farm.is_silent, fork = False, farm.parent.chain.head
+    farm.parent.finality_lag = 1
+    await farm.until(asked.id)
+    await farm.rounds(2)
+    farm.parent.finality_lag = 0
+    await farm.parent.revert_to(fork.hash)
+    await farm.panel.choose(RAIN.name, None, b"dry", b"")
+    await farm.rounds(2)
+    await farm.until(asked.id)
+    assert [b"dry" in log.data for log in await child.callbacks()] == [True]
+
+
+async def test_a_flood_of_worthless_requests_delays_no_other(farm, child, monkeypatch):
+    monkeypatch.setattr(service, "WORKERS", 2)
+    unknown = page_source("Never published")
+    for _ in range(10):
+        await child.ask(1)
+        await child.ask(BUDGET, unknown)
+    await child.kill()
+    await child.start()
+    await child.courier.step()
+    before = await sent(farm, child)
+    assert await farm.until((await child.ask()).id) <= 6
+    assert await sent(farm, child) == before + 2
+
+
+async def test_it_tries_an_arriving_letter_once(farm, child):
+    await child.behave(REVERT)
+    written = await farm.message(child)
+    await farm.until(written.id, "callback_failed")
+    await child.behave(0)
+    await child.kill()
+    await child.start()
+    await farm.rounds()
+    assert await child.access.nonce(child.account.address) == 1
+
+
+async def test_a_reward_is_too_low(farm, child):
+    """The courier claims only the letter that pays, and gains even if its callback burns all gas."""
+    await farm.behave(BURN)
+    cheap = await child.message(farm, 1)
+    paying = await child.message(farm, await letter_cost(farm.access, cheap.letter))
+    wealth = await child.wealth()
+    await farm.pass_window()
+    await farm.until(paying.id, "callback_failed")
+    assert (await farm.status(cheap.id)).stage == "reward_too_low"
+    assert await child.wealth() > wealth
+
+
+async def test_two_couriers_carry_a_message_between_children(farm, child):
+    other = await farm.child()
+    written = await child.message(other)
+    await farm.pass_window()
+    await child.kill()
+    await child.start()
+    await farm.until(written.id)
+    assert len(await other.callbacks()) == 1
+
+
+async def test_tokens_go_down_and_up(farm, child):
+    token, fields = await farm.install("token"), (STRANGER.address, 5)
+    [down] = await farm.send(calls.send_token_call(1, token, ALICE.address, 9), BUDGET)
+    await farm.until(down.id)
+    local = (await child.access.call(PORTAL, calls.Portal.encode("localToken", token)))[12:]
+    [up] = await child.send(calls.send_token_call(0, local, *fields), BUDGET)
+    await farm.pass_window()
+    assert await farm.until(up.id) < 8
+
+
+async def test_earnings_return_to_the_main_chain_and_tips_to_the_courier(farm, child):
+    address, operator = child.account.address, OPERATOR.address
+    await child.send(b"", 2 * NOR, address)
+    await farm.pass_window()
+    await farm.rounds()
+    assert 10.99 * NOR < await farm.access.balance(address) < 11 * NOR
+    await farm.parent.transact(ALICE, deposit_call(1, operator), 5 * NOR)
+    await child.account.child.send_call(ALICE.address, b"", NOR * 3 // 4)
+    await farm.rounds()
+    assert await child.access.balance(address) == NOR
