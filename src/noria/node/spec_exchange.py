@@ -5,6 +5,8 @@ The request needs no status, so it also works between nodes whose rules already 
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.network.errors import Refusal
 from noria.network.messages import SPEC_BYTES_MAX
@@ -30,4 +32,5 @@ async def ask_spec(transport: TransportProtocol, topics: Topics, peer: PeerId, o
     spec = ChainSpec.from_json(await transport.request(peer, topics.spec, b""), is_stored=True)
     if not spec.is_same_chain(own):
         raise SpecError("it belongs to another chain")
-    return spec
+    # A schedule that is taken over from a peer must not change which programs this node needs.
+    return replace(spec, reporter_programs=own.reporter_programs)

@@ -133,6 +133,8 @@ class FunctionSandbox:
             try:
                 await run_within(pool, source, b"", 0, COMPILE_SECONDS, COMPILE_BYTES)
                 return await self._run(pool, source, record, fuel_limit)
+            except ProgramMissing:
+                raise InvalidProgram("blobs", "it needs blobs, which a document cannot hold") from None
             finally:
                 await asyncio.to_thread(pool.close, cancel_queued=True, stop_running=True)
 

@@ -96,7 +96,13 @@ async def room(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
     lines, stored = asyncio.Queue[str](), IssuedInvitations(tmp_path)
     stored.add(KEYS.key)
     opened = lobby.Lobby(
-        "uni", GROUP, seat(0, 1), lines.put_nowait, stored, science=getattr(request, "param", False)
+        "uni",
+        GROUP,
+        seat(0, 1),
+        lines.put_nowait,
+        stored,
+        science=getattr(request, "param", False),
+        reporter_programs=(bytes(32),) * getattr(request, "param", False),
     )
     listener = socket.create_server((HOST, 0))
     async with await opened.open(listener), AsyncExitStack() as stack:
@@ -173,6 +179,7 @@ async def test_the_founders_pin_the_runtimes_that_the_creator_chose(room: Room, 
     await room.lines.get()
     [spec] = await room.found()
     assert await joining == spec
+    assert joining.result().reporter_programs == (bytes(32),) * is_pinned
     assert pins_science(spec) == is_pinned
 
 

@@ -71,7 +71,7 @@ class Member:
         self.key = next(signer_keys(account, net.root))
         self.folder = net.folder / self.peer
         self.value, self.delay, self.clock_offset, self.fetches = 3_000, 0.05, 0, 0
-        self.task = None
+        self.task = self.lacks = None
 
     def clock(self):
         return self.net.now() + self.clock_offset
@@ -99,6 +99,7 @@ class Member:
             records=self.records,
             clock=self.clock,
             is_behind=lambda: False,
+            lacking=lambda: asyncio.sleep(0, self.lacks),
         )
         self.task = asyncio.create_task(self.reporter.run())
 

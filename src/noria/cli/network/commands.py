@@ -23,6 +23,7 @@ from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
 from noria.cli.network.group.output import note
 from noria.cli.network.local_nodes import Until, await_milestone, node_status, print_nodes
+from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs, with_programs
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.network.upgrade.local import report_forks
 from noria.cli.shared.errors import BadArgument, CommandError
@@ -38,6 +39,7 @@ from noria.node.devnet.processes import kill_node as kill
 from noria.node.devnet.processes import partition as cut
 from noria.node.devnet.settings import change_settings
 from noria.node.programs.science import install_science
+from noria.node.storage.data_dir import save_spec
 from noria.primitives.disk.files import write_atomically
 from noria.work.runtimes import install_or_warn
 
@@ -86,6 +88,7 @@ def up(
     ] = False,
     science: ScienceOption = False,
     oracle: OracleOptions,
+    reporter_program: ReporterProgramOption = None,
     native: NativeOptions,
     until: Annotated[
         Until,
@@ -119,9 +122,11 @@ def up(
     if member is not None and reporting:
         verb = "create" if member.is_creator else "join"
         raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with the oracle's options")
+    programs = install_programs(reporter_program)
     if member is not None:
         from noria.cli.network.group import process
 
+        process.change_reporter_programs(folder, programs)
         member = process.change_native(folder, member, native.settings(folder, member.native))
         process.start(folder, member, foreground=foreground)
         return
@@ -155,6 +160,9 @@ def up(
                 plan, enclaves=enclaves, science=science, funds=NATIVE_DEV_FUNDS if is_native else plan.funds
             )
             network = make_network(folder, plan, lambda what, share: note(f"preparing {what}"))
+        if (changed := with_programs(network.spec, programs)) is not None:
+            stop_nodes(network, network.nodes)
+            save_spec(network.folder, changed, replace=True)
         if reporting or consent:
             stop_nodes(network, change_settings(network, reporting | consent))
         launcher.start(network, network.nodes)

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from noria.bindings.portal.letters import CALLBACK_GAS_MAX
 from noria.cli.oracle.loading import (
     ComputationOptions,
     InputOption,
@@ -48,7 +49,7 @@ def publish(
     expect: ExpectOption = None,
     fields: ComputationOptions,
     callback_gas: Annotated[
-        int, typer.Option(min=0, max=1_500_000, help="The callback's gas in the printed budget.")
+        int, typer.Option(min=0, max=CALLBACK_GAS_MAX, help="The callback's gas in the printed budget.")
     ] = 200_000,
     checks: CheckOptions,
     node: NodeOption = None,

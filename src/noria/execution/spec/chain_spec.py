@@ -149,6 +149,8 @@ class ChainSpec:
     """The network's parameters (protocol 9)."""
     programs: tuple[Hash32, ...] = ()
     """Ids of the pinned programs, whose units carry weight (protocol 3)."""
+    reporter_programs: tuple[Hash32, ...] = field(default=(), compare=False)
+    """Ids of further programs that the oracle's reporters run. No rule of the chain depends on them."""
     miners: tuple[GenesisMiner, ...] = ()
     """Miners at genesis. Empty on a development chain, which has no lottery."""
     genesis_work: tuple[GenesisWork, ...] = ()
@@ -185,7 +187,8 @@ class ChainSpec:
         if COURT_FORK in dict(self.forks):
             check_penalty(self.parameters)
         _check_alloc(self.alloc)
-        _check_programs(self.programs)
+        _check_programs("programs", self.programs)
+        _check_programs("reporter_programs", self.reporter_programs)
         check_miners(self.miners, self.parameters, self.origin)
         check_work(self.genesis_work, self.miners)
         check_range("reward_vault", self.reward_vault, 0, UINT256_MAX)
@@ -194,7 +197,7 @@ class ChainSpec:
         object.__setattr__(self, "alloc", MappingProxyType(dict(sorted(self.alloc.items()))))
 
     def __hash__(self) -> int:
-        """Hash the fields that distinguish chains in practice. Equality compares all fields."""
+        """Hash the fields that distinguish chains in practice. Equality compares the others too."""
         return hash((self.name, self.chain_id, self.timestamp, len(self.alloc)))
 
     @property
@@ -218,16 +221,17 @@ class ChainSpec:
         return any(name == fork and time <= timestamp for name, time in self.forks)
 
     def is_same_chain(self, other: Self) -> bool:
-        """Return whether the specifications differ at most in forks after genesis and their settings."""
+        """Return whether the specifications differ at most in what a running chain can change."""
         return self._at_genesis().to_json() == other._at_genesis().to_json()
 
     def _at_genesis(self) -> Self:
         forks = tuple((name, 0) for name, time in self.forks if time <= self.timestamp)
         hub = self.hub if self.is_active(CHILDREN, self.timestamp) else MAIN_HUB
         oracle = self.oracle if self.is_active(ORACLE, self.timestamp) else MAIN_ORACLE
+        spec = replace(self, forks=forks, hub=hub, oracle=oracle, reporter_programs=())
         if self.is_active(ENCLAVES, self.timestamp):
-            return replace(self, forks=forks, hub=hub, oracle=oracle)
-        return replace(self, forks=forks, hub=hub, oracle=oracle, enclave_root=None, simulated_enclaves=False)
+            return spec
+        return replace(spec, enclave_root=None, simulated_enclaves=False)
 
     @classmethod
     def load(cls, path: Path, *, is_stored: bool = False) -> Self:
@@ -278,6 +282,9 @@ class ChainSpec:
             if raw.parameters is None
             else read_parameters(raw.parameters, is_stored=is_stored),
             programs=tuple(Hash32(read_bytes("programs", text, 32)) for text in raw.programs),
+            reporter_programs=tuple(
+                Hash32(read_bytes("reporter_programs", text, 32)) for text in raw.reporter_programs
+            ),
             miners=read_miners(raw.miners),
             genesis_work=read_work(raw.genesis_work),
             reward_vault=read_amount("reward_vault", raw.reward_vault),
@@ -298,6 +305,7 @@ class ChainSpec:
             "simulated_enclaves": self.simulated_enclaves,
             "hub": file_section(self.hub, MAIN_HUB),
             "oracle": file_section(self.oracle, MAIN_ORACLE),
+            "reporter_programs": [format_data(program) for program in self.reporter_programs],
         }
         if self.instrumenter_version != DEFAULT_INSTRUMENTER:
             optional["instrumenter_version"] = self.instrumenter_version
@@ -401,6 +409,7 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
     alloc: dict[str, Any] = {}
     parameters: dict[str, Any] | None = None
     programs: list[str] = []
+    reporter_programs: list[str] = []
     miners: list[Any] = []
     genesis_work: list[Any] = []
     reward_vault: str = "0x0"
@@ -492,8 +501,8 @@ def _check_alloc(alloc: Mapping[Address, GenesisAccount]) -> None:
             check_length(f"{where}.storage", value, 32, 32)
 
 
-def _check_programs(programs: Sequence[Hash32]) -> None:
+def _check_programs(name: str, programs: Sequence[Hash32]) -> None:
     for program in programs:
-        check_length("programs", program, 32, 32)
+        check_length(name, program, 32, 32)
     if len(set(programs)) != len(programs):
-        raise SpecError("programs: an id appears twice: keep one")
+        raise SpecError(f"{name}: an id appears twice: keep one")

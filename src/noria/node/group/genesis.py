@@ -62,6 +62,7 @@ def founded_spec(
     if own not in founded.founders:
         raise SpecError("it omits or changes this machine's miner")
     spec = group_spec(name, keys, founded.timestamp, founded.founders, science=science)
+    spec = replace(spec, reporter_programs=founded.reporter_programs)
     if blake3(spec.to_json()) != founded.spec_hash:
         raise SpecError("it differs from the one that this machine computes")
     return spec

@@ -8,7 +8,7 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -29,6 +29,7 @@ from noria.node.group.messages import Enter, Founded, Hello, Poll, Reply, Reques
 from noria.node.group.ports import port_problem
 from noria.primitives.hashes import blake3
 from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.types import Hash32
 
 IDLE_SECONDS: Final = 10.0
 """Time without a request after which a machine loses its seat. It also limits the wait for a signature."""
@@ -87,9 +88,11 @@ class Lobby:
         *,
         science: bool = False,
         native: bool = False,
+        reporter_programs: tuple[Hash32, ...] = (),
     ) -> None:
         self.reason = "the lobby is opening"
         self._science, self._native, self._issued = science, native, issued
+        self._reporter_programs = reporter_programs
         self._name, self._keys, self._own, self._tell = name, keys, own, tell
         self._seats: dict[_Guest, Enter] = {}
         self._timestamp: int | None = None
@@ -133,11 +136,12 @@ class Lobby:
             return False
         founders = (sign(timestamp), *(guest.founder for guest in self._seats if guest.founder))
         spec = group_spec(self._name, self._keys, timestamp, founders, science=self._science)
+        spec = replace(spec, reporter_programs=self._reporter_programs)
         peers = tuple(
             seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items() if guest.is_public
         )
         keep(spec, peers)
-        self._founded = Founded(timestamp, founders, blake3(spec.to_json()), peers)
+        self._founded = Founded(timestamp, founders, blake3(spec.to_json()), peers, spec.reporter_programs)
         # A founder that misses the result gets the specification from any running member.
         await _until(lambda: not self._seats)
         return True

@@ -18,6 +18,7 @@ from noria.market import sponsorship
 from noria.node.devnet.founding import Founder
 from noria.node.group.errors import GroupError
 from noria.node.group.invitation import KEY_BYTES, GroupKeys
+from noria.primitives.types import Hash32
 
 METHOD: Final = "noria_group"
 WRONG_CODE: Final = sponsorship.WRONG_CODE
@@ -116,6 +117,7 @@ class Founded(Struct, frozen=True, tag=True):
     founders: Annotated[tuple[Founder, ...], Meta(min_length=1, max_length=FOUNDERS_MAX)]
     spec_hash: bytes
     peers: Annotated[tuple[str, ...], Meta(max_length=PEERS_MAX)]
+    reporter_programs: Annotated[tuple[Hash32, ...], Meta(max_length=64)] = ()
 
 
 class Refused(Struct, frozen=True, tag=True):

@@ -40,6 +40,7 @@ def parameters(node: FullNode) -> dict[str, Any]:
         "inputLimit": job_weight_rules(node.execution, node.execution.head.number).input_bytes_max,
         "programs": {name: format_data(program) for name, program in program_names(node.spec).items()},
         "pinned": [format_data(program) for program in node.spec.programs],
+        "reporterPrograms": list(map(format_data, node.spec.programs + node.spec.reporter_programs)),
         "simulatedEnclaves": node.spec.simulated_enclaves,
     }
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from noria.bindings.sending import TransactionSender
 from noria.node.services.oracle_settings import fetch_settings
+from noria.oracle.computations.reporting import Computations
 from noria.oracle.fetching.fetcher import Fetcher
 from noria.oracle.fetching.page import Priority
 from noria.oracle.observer import Reading, observe
@@ -18,6 +19,7 @@ from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.reporter import Reporter
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.keys import PrivateKey
+from noria.work.ids import ProgramId
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
@@ -47,8 +49,16 @@ async def start_reporter(node: FullNode, account: PrivateKey, sender: Transactio
     sandboxes = {priority: FunctionSandbox(programs=node.programs) for priority in Priority}
     for sandbox in sandboxes.values():
         stack.push_async_callback(asyncio.to_thread, sandbox.close)
+    computations = Computations(
+        FunctionSandbox(programs=node.programs, models=config.models, is_timed=True),
+        node.spec.programs,
+        [ProgramId(program) for program in node.spec.reporter_programs],
+    )
+    stack.push_async_callback(computations.close)
 
     async def read(source: SourceDocument, args: bytes, at: int, priority: Priority, rank: int) -> Reading:
+        if source.computation is not None:
+            return await computations.observe(source, args)
         fetch = partial(fetcher.fetch, priority=priority, rank=rank)
         return await observe(source, args, at, fetch, sandboxes[priority])
 
@@ -62,6 +72,7 @@ async def start_reporter(node: FullNode, account: PrivateKey, sender: Transactio
         records=records,
         clock=time.time,
         is_behind=lambda: node.sync.is_far_behind,
+        lacking=computations.lacking,
     )
     node.spawn_signer("reporter", reporter.run())
     return reporter

@@ -66,10 +66,10 @@ class Duties:
         """The time of the next search for stale seats."""
         self._tasks = BackgroundTasks("oracle duties")
 
-    async def step(self, hub: HubState, signer: Signer) -> None:
+    async def step(self, hub: HubState, signer: Signer, *, renews: bool) -> None:
         """Start the calls whose delay is over, or raise `ChainAccessError`."""
         seats, upcoming = await views.read_seat_counts(self._access)
-        duties = [duty async for duty in self._seat_duties(hub, signer, upcoming)]
+        duties = [duty async for duty in self._seat_duties(hub, signer, upcoming, renews)]
         duties += [duty async for duty in self._open(hub, seats)]
         now, half_epoch = asyncio.get_running_loop().time(), hub.calendar.epoch_seconds / 2
         window = min(half_epoch, DELAY_SECONDS_PER_SEAT * seats)
@@ -90,11 +90,13 @@ class Duties:
         """Stop watching the transactions."""
         await self._tasks.stop()
 
-    async def _seat_duties(self, hub: HubState, signer: Signer, upcoming: int) -> AsyncIterator[_Duty]:
+    async def _seat_duties(
+        self, hub: HubState, signer: Signer, upcoming: int, renews: bool
+    ) -> AsyncIterator[_Duty]:
         access, calendar, time = self._access, hub.calendar, hub.head.timestamp
         if (renewed := await views.read_renewed_term(access, signer.address)) is None:
             return
-        seat = await views.read_seat(access, self._miner.address) if renewed < hub.term else None
+        seat = await views.read_seat(access, self._miner.address) if renews and renewed < hub.term else None
         if seat is not None and seat.listed and seat.since_term < hub.term:
             yield _Duty("renew", calls.renew_call(), REPORTER_REGISTRY)
         # When the fork starts, no seat is renewed yet. The others get an epoch for that.

@@ -65,6 +65,8 @@ class Reporter:
         Returns Unix seconds.
     is_behind
         Returns whether the node is still syncing. The reporter starts nothing then.
+    lacking
+        Returns why the machine cannot run a program that the chain's reporters need, if so.
     """
 
     def __init__(
@@ -79,9 +81,10 @@ class Reporter:
         records: RecordStore,
         clock: Callable[[], float],
         is_behind: Callable[[], bool],
+        lacking: Callable[[], Awaitable[str | None]],
     ) -> None:
         self._access, self._transport, self._sender = access, transport, sender
-        self._clock, self._is_behind = clock, is_behind
+        self._clock, self._is_behind, self._lacking = clock, is_behind, lacking
         self._problems = Problems()
         self.links, self.seat = Links(access, transport), SeatKeeper(access, account, sender)
         self._witness = Witness(access, observe, guard, records, clock, self._problems)
@@ -117,11 +120,15 @@ class Reporter:
 
         async def do_duties(state: HubState) -> None:
             if (signer := self._signer()) is not None:
-                await duties.step(state, signer)
+                await duties.step(state, signer, renews=not self.seat.unfit)
+
+        async def keep_seat(state: HubState) -> None:
+            self.seat.unfit = await self._lacking()
+            await self.seat.step(state)
 
         tasks = BackgroundTasks("oracle")
         try:
-            tasks.spawn(self._at_each_head(hub, "seat", self.seat.step))
+            tasks.spawn(self._at_each_head(hub, "seat", keep_seat))
             tasks.spawn(self._at_each_head(hub, "duties", do_duties))
             tasks.spawn(self._at_each_head(hub, "records", self._keep_records))
             tasks.spawn(rounds.run())

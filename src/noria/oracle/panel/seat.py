@@ -40,6 +40,8 @@ class SeatKeeper:
         ``waiting``, ``enlisted``, ``member``, ``leaving`` or ``left``, and one line that explains it.
     missing
         The wei that the miner lacks for a seat.
+    unfit
+        Why this machine cannot serve all sources, if so. It then neither takes nor renews a seat.
     """
 
     def __init__(self, access: ParentAccess, account: PrivateKey, sender: TransactionSender) -> None:
@@ -48,6 +50,7 @@ class SeatKeeper:
         self._next_top_up, self._claimed_term = 0, -1
         self.signer: Signer | None = None
         self.state, self.reason, self.missing = "waiting", "reading the seat", Wei(0)
+        self.unfit: str | None = None
 
     async def step(self, hub: HubState) -> None:
         """Do what the seat needs at this head, or raise `ChainAccessError`."""
@@ -68,7 +71,7 @@ class SeatKeeper:
         if self._claimed_term != hub.term and await self._claim(self._sender, hub):
             self._claimed_term = hub.term
         await self._fund(self.signer, hub)
-        if seat.is_idle and await read_eligible_price(access, self._miner) is not None:
+        if seat.is_idle and not self.unfit and await read_eligible_price(access, self._miner) is not None:
             await self._enlist()
 
     async def _enlist_first(self, hub: HubState) -> None:
@@ -76,6 +79,9 @@ class SeatKeeper:
         bond = hub.parameters.reporter_bond_wei
         if await read_miner_terms(self._access, self._miner) is None:
             self.reason = "waiting until the miner is registered"
+            return
+        if self.unfit:
+            self.reason = self.unfit
             return
         # The miner keeps as much for its own gas as the signer gets.
         self.missing = Wei(max(0, bond + 2 * GAS_MONEY - await self._access.balance(self._miner)))
@@ -147,6 +153,8 @@ class SeatKeeper:
             reason = f"not drawn for panel {panel.number}; waiting for the next draw"
         else:
             reason = "waiting for the draw, which comes in the second epoch of a term"
+        if self.unfit and not seat.free_term:
+            state, reason = "waiting" if seat.is_idle else state, f"the seat is not renewed: {self.unfit}"
         self.state, self.reason = state, reason
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Final, TypeAlias
 
 from noria.bindings.access import ChainAccess, ChainAccessError
@@ -13,7 +14,7 @@ from noria.oracle.hub.state import FeedState, Request
 from noria.oracle.hub.views import read_asked, read_source
 from noria.oracle.observation import Observation
 from noria.oracle.observer import Reading
-from noria.oracle.observer_sandbox import CannotObserve
+from noria.oracle.observer_sandbox import CannotObserve, Declined
 from noria.oracle.panel.guard import SigningGuard, UnsafeToSign
 from noria.oracle.panel.messages import RoundKey, Statement
 from noria.oracle.panel.problems import Problems
@@ -68,7 +69,7 @@ class Witness:
         """Return the member's only statement for a round, or None if it has nothing to sign."""
         try:
             return await asyncio.to_thread(self.guard.find, plan.key) or await self._sign(plan, key)
-        except (_Skipped, InvalidSource) as error:
+        except (_Skipped, InvalidSource, Declined) as error:
             self._reasons[plan.key] = str(error)
         except (CannotObserve, ChainAccessError, ReporterStorageError, UnsafeToSign) as error:
             self._problems.add("observe", f"a round was missed: {error}")
@@ -84,7 +85,8 @@ class Witness:
     async def can_read(self, feed: FeedState) -> bool:
         """Return whether a feed's source gives a value on this machine now. Sign nothing."""
         try:
-            return (await self._read(feed, int(self._clock()))).error is None
+            _, read = await self._prepare(feed, int(self._clock()))
+            return (await read()).error is None
         except (_Skipped, InvalidSource, CannotObserve):
             return False
 
@@ -98,7 +100,10 @@ class Witness:
             is_just_started = 0 <= self.guard.started_seconds - plan.time <= FRESH_SECONDS + 1
             if is_just_started or self._clock() > plan.time + FRESH_SECONDS:
                 raise _Skipped("it was too late for this round")
-            reading = await self._read(plan.subject, plan.time)
+            source, read = await self._prepare(plan.subject, plan.time)
+            reading = None if source.computation else await read()
+        # Computations wait in a queue of their own, where they must not hold the places of pages.
+        reading = reading or await read()
         if reading.error is not None and not plan.signs_errors:
             if isinstance(plan.subject, FeedState):
                 self._problems.add("feed", f"feed 0x{plan.subject.address.hex()}: {reading.detail}")
@@ -113,14 +118,17 @@ class Witness:
         self.signed += 1
         return statement
 
-    async def _read(self, subject: FeedState | Request, time: int) -> Reading:
+    async def _prepare(
+        self, subject: FeedState | Request, time: int
+    ) -> tuple[SourceDocument, Callable[[], Awaitable[Reading]]]:
         asked = (
             subject.definition if isinstance(subject, FeedState) else await read_asked(self._access, subject)
         )
         if asked is None:
             raise _Skipped("the request has left its block")
         order = (Priority.FEED, -subject.money) if isinstance(subject, FeedState) else (Priority.REQUEST, 0)
-        return await self._observe(await self._source(asked.source), asked.args, time, *order)
+        source = await self._source(asked.source)
+        return source, partial(self._observe, source, asked.args, time, *order)
 
     async def _source(self, name: Hash32) -> SourceDocument:
         source = self._sources.pop(name, None)

@@ -12,6 +12,7 @@ from noria.cli.mining.folder import MustStayStopped
 from noria.cli.network.group.folder import find_member, has_chain, running_pid
 from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptions, ScienceOption, WaitOption
 from noria.cli.network.group.output import say
+from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
 from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
@@ -43,6 +44,7 @@ def create(
         ),
     ] = None,
     science: ScienceOption = False,
+    reporter_program: ReporterProgramOption = None,
     options: MemberOptions,
 ) -> None:
     """Create a network on several machines.
@@ -55,7 +57,7 @@ def create(
     """
     from noria.cli.network.group.creating import create_member
 
-    create_member(name, machines, options, science=science)
+    create_member(name, machines, options, science=science, programs=install_programs(reporter_program))
 
 
 @app.command(epilog=examples(f"noria network join {_LINE}", f"noria network join {_LINE} --cores 4"))

@@ -33,10 +33,18 @@ from noria.node.group.issued import Issued, IssuedInvitations, id_of
 from noria.node.group.lobby import Lobby
 from noria.node.group.messages import FOUNDERS_MAX, NAME
 from noria.node.programs.science import install_science
+from noria.primitives.types import Hash32
 from noria.work.runtimes import RuntimeProblem, installed
 
 
-def create_member(name: str, machines: int | None, options: MemberOptions, *, science: bool) -> None:
+def create_member(
+    name: str,
+    machines: int | None,
+    options: MemberOptions,
+    *,
+    science: bool,
+    programs: tuple[Hash32, ...] | None,
+) -> None:
     """Create the group unless it exists, apply the options, and start this machine's node."""
     if not re.fullmatch(NAME, name):
         raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
@@ -52,6 +60,7 @@ def create_member(name: str, machines: int | None, options: MemberOptions, *, sc
     if has_chain(folder):
         if member != saved:
             member = _reconfigure(folder, member)
+        process.change_reporter_programs(folder, programs)
         if first_invitation(folder, member) is None:
             say(f"{name} exists already. To invite other machines, run {command_for('invite', folder)}.")
         else:
@@ -64,7 +73,7 @@ def create_member(name: str, machines: int | None, options: MemberOptions, *, sc
             say("Preparing python-science. The first time, this takes several minutes.")
             install_science()
         with MineFolder(folder) as home:
-            member = asyncio.run(create_group(home, member, machines, options.wait_seconds))
+            member = asyncio.run(create_group(home, member, machines, options.wait_seconds, programs or ()))
     process.start(folder, member, foreground=options.foreground)
 
 
@@ -81,7 +90,13 @@ def _reconfigure(folder: Path, member: Member) -> Member:
         return asyncio.run(save(home))
 
 
-async def create_group(home: MineFolder, member: Member, machines: int | None, wait_seconds: float) -> Member:
+async def create_group(
+    home: MineFolder,
+    member: Member,
+    machines: int | None,
+    wait_seconds: float,
+    programs: tuple[Hash32, ...] = (),
+) -> Member:
     """Run the lobby until it has `machines` founders or the user presses Enter, and store the genesis."""
     with _installing_runtime(home.path / OUTPUT) as has_runtime:
         async with Candidate(home, member) as own:
@@ -96,7 +111,16 @@ async def create_group(home: MineFolder, member: Member, machines: int | None, w
             own.save(member.name)
             invitation = own.member.invitation()
             keys, science = own.member.group_keys(), member.science
-            lobby = Lobby(member.name, keys, own.seat, say, issued, science=science, native=member.is_native)
+            lobby = Lobby(
+                member.name,
+                keys,
+                own.seat,
+                say,
+                issued,
+                science=science,
+                native=member.is_native,
+                reporter_programs=programs,
+            )
             async with await lobby.open(own.rpc_listener):
                 say(f"This machine is {invitation.host}. On each other machine of the group, run:")
                 print(f"\n    {member.join_command(invitation.line)}\n", flush=True)

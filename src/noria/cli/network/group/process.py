@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from noria.cli.mining.folder import NODE
 from noria.cli.mining.log import last_lines
 from noria.cli.network.group import service
 from noria.cli.network.group.folder import (
@@ -29,13 +30,16 @@ from noria.cli.network.group.folder import (
 from noria.cli.network.group.output import Progress, say
 from noria.cli.network.group.service import Autostart
 from noria.cli.network.group.using import admit_own_accounts, select_own_network
+from noria.cli.network.reporter_programs import with_programs
 from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.errors import CommandError
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import warn
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
+from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.primitives.hexes import parse_data
+from noria.primitives.types import Hash32
 
 STALL_SECONDS: Final = 150.0
 """Time limit for one step of a node's start. The node's own limits are shorter and give better reasons."""
@@ -128,6 +132,13 @@ def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Membe
     stop_for_restart(folder)
     save_member(folder, member := replace(member, native=native))
     return member
+
+
+def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None) -> None:
+    """Store this member's list of reporters' programs, and stop its node if the list is new."""
+    if has_chain(folder) and (spec := with_programs(folder / NODE / SPEC_FILE, programs)) is not None:
+        stop_for_restart(folder)
+        save_spec(folder / NODE, spec, replace=True)
 
 
 def has_peers(folder: Path, member: Member) -> bool:

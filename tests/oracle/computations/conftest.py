@@ -1,0 +1,1 @@
+from tests.oracle.sources.conftest import sandbox  # noqa: F401
