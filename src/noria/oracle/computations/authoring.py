@@ -31,7 +31,7 @@ def function_source(path: Path, name: str, settings: Mapping[str, object]) -> So
     functions = {node.name: node for node in module.body if isinstance(node, ast.FunctionDef)}
     if name not in functions:
         raise InvalidSource(
-            f"{path} has no function {name!r} at its top level: write {path}:NAME with one of: "
+            f"name a function at the top level of the file: write {path}:NAME with one of: "
             f"{', '.join(functions) or 'none'}"
         )
     fields: dict[str, object] = {"title": name, "runtime": _runtime(module, path), "function": name}
