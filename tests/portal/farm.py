@@ -30,6 +30,7 @@ from noria.primitives.addresses import create_address
 from noria.primitives.types import NOR
 from tests.childchain.operator.shop import settle
 from tests.childchain.parent import KEYS, local_parent
+from tests.childchain.scenarios.processes import until
 from tests.contracts.portal.world import CALLED, creation_code
 
 OPERATOR, ALICE, STRANGER = KEYS[:3]
@@ -63,7 +64,8 @@ class Chain:
         raw = sign_transaction(
             ALICE, chain_id=self.access.chain_id, nonce=nonce, to=b"", value=0, data=code, **fields
         )
-        await self.execution.wait_for_transaction(await self.access.send(raw), 120)
+        await self.access.send(raw)
+        await until("the contract exists", lambda: self.access.code(create_address(ALICE.address, nonce)))
         return create_address(ALICE.address, nonce)
 
     async def behave(self, mode):
@@ -91,7 +93,7 @@ class Child(Chain):
         config = ChildConfig(child=self.number, folder=folder, key=OPERATOR, policy=policy, clock=parent.now)
         self.node = node = await self._running.enter_async_context(open_child(parent.access, config))
         self._running.callback(asyncio.create_task(node.operator.sequencer.run()).cancel)
-        self.access, self.execution = OperatorAccess(node), node.chain
+        self.access = OperatorAccess(node)
         self.account = CourierAccount(node, OPERATOR, money)
         if courier:
             await self.account.fund(node.sender)
@@ -143,7 +145,7 @@ class Farm(Chain):
 
     def __init__(self, parent, folder, stack):
         self.parent, self.folder, self.stack = parent, folder, stack
-        self.access, self.execution, self.children, self.users = parent.access, parent.chain, [], []
+        self.access, self.children, self.users = parent.access, [], []
         self.panel, self.is_silent = None, False
 
     async def seat_panel(self):

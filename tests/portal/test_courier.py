@@ -107,6 +107,25 @@ async def test_it_does_not_relay_what_could_expire_first(farm):
     assert (await farm.status(old.id)).stage == "not_relayed"
 
 
+async def test_it_waits_while_no_budget_repays_the_surcharge(farm, child, monkeypatch):
+    async def surcharged(*_):
+        return NOR
+
+    stranded = await child.ask(1)
+    await farm.round()
+    monkeypatch.setattr(service, "entry_price", surcharged)
+    await farm.send(calls.relay_call(1, stranded), NOR, key=STRANGER)
+    rich = await child.ask(5 * NOR)
+    await farm.rounds()
+    assert [(await farm.status(each.id)).stage for each in (stranded, rich)] == [
+        "not_forwarded",
+        "not_relayed",
+    ]
+    monkeypatch.undo()
+    await farm.until(stranded.id)
+    await farm.until(rich.id)
+
+
 async def test_it_expires_what_the_panel_ignores(farm, child):
     farm.is_silent, wealth = True, await child.wealth()
     asked = await child.ask()

@@ -6,11 +6,12 @@ The account is not the operator's: a source's fee would otherwise drain the mone
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, cast
 
 import structlog
 
-from noria.bindings.access import ParentAccess
+from noria.bindings.access import CallReverted, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.sending import TransactionSender
 from noria.bindings.unblocking_sender import parent_sender
@@ -89,7 +90,7 @@ class CourierAccount:
         if (missing := self._money - await access.balance(self.address)) > 0:
             gas = 2 * TRANSACTION_GAS_CAP * (2 * (await access.head()).base_fee + await access.tip())
             if await access.balance(operator.address) < missing + gas:
-                remedy = f"send {exact_amount(missing)} to {checksum_address(self.address)}"
+                remedy = f"send {exact_amount(missing)} to {checksum_address(self.address)}, and start again"
                 _log.warning("courier_not_funded", reason="the operator has too little", remedy=remedy)
                 return
             await operator.send_call(self.address, b"", missing)
@@ -121,4 +122,5 @@ class CourierAccount:
         for message in replica.messages(sender=self.address, unclaimed=True, limit=1):
             if (proof := replica.message_proof(message.index)) and proof.is_final:
                 call = claim_call(replica.child, proof.batch.n, message, proof.path)
-                await self.main.send_call(CHAIN_HUB, call)
+                with suppress(CallReverted):  # The replica may not show the last claim yet.
+                    await self.main.send_call(CHAIN_HUB, call)
