@@ -228,10 +228,10 @@ class ChainSpec:
         forks = tuple((name, 0) for name, time in self.forks if time <= self.timestamp)
         hub = self.hub if self.is_active(CHILDREN, self.timestamp) else MAIN_HUB
         oracle = self.oracle if self.is_active(ORACLE, self.timestamp) else MAIN_ORACLE
-        spec = replace(self, forks=forks, hub=hub, oracle=oracle, reporter_programs=())
-        if self.is_active(ENCLAVES, self.timestamp):
-            return spec
-        return replace(spec, enclave_root=None, simulated_enclaves=False)
+        spec = self
+        if not self.is_active(ENCLAVES, self.timestamp):
+            spec = replace(self, enclave_root=None, simulated_enclaves=False)
+        return replace(spec, forks=forks, hub=hub, oracle=oracle, reporter_programs=())
 
     @classmethod
     def load(cls, path: Path, *, is_stored: bool = False) -> Self:
