@@ -19,6 +19,7 @@ from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator, sign_p
 from noria.childchain.client.progress import Step, print_step
 from noria.childchain.client.session import Report, Session, open_replica
 from noria.childchain.client.status import ChildStatus, read_status
+from noria.childchain.client.tokens import read_tokens
 from noria.childchain.genesis import child_chain_id
 from noria.client.loop_thread import LoopThread
 from noria.client.providers.network_access import open_access
@@ -219,8 +220,20 @@ class ChildChain:
         return self._thread.run(forced, timeout)
 
     def leave(self, *, timeout: float | None = None) -> leaving.Departure:
-        """Move all of the account's money to the main chain. After `timeout` seconds, call it again."""
-        return self._thread.run(lambda: leaving.leave(self._session), timeout)
+        """Move all of the account's money to the main chain. After `timeout` seconds, call it again.
+
+        It moves no tokens. The result's `problems` say if any stay.
+        """
+
+        async def left() -> leaving.Departure:
+            session = self._session
+            found = await leaving.leave(session)
+            if (await read_tokens(session.replica, session.key.address)).staying:
+                advice = f"tokens stay on the child: {session.command('leave')} takes them out"
+                return replace(found, problems=(*found.problems, advice))
+            return found
+
+        return self._thread.run(left, timeout)
 
     def status(self) -> ChildStatus:
         """Return the state of the child and of the account."""

@@ -19,6 +19,7 @@ from noria.childchain.follower.waits import Wait, message_wait
 from noria.childchain.hub.calls import claim_call
 from noria.childchain.hub.periods import window_end
 from noria.childchain.messages import Message
+from noria.execution.system_contracts import PORTAL
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.times import format_duration
@@ -50,7 +51,7 @@ async def claim(session: Session, index: int | None = None, *, wait: bool = Fals
         raise ClaimRefused(f"{index} is not a withdrawal's number: {session.command('status')} lists them")
     if index is not None and (paid := session.history.claimed_in(index)) is not None:
         raise ClaimRefused(f"withdrawal {index} was already claimed in 0x{paid.hex()}")
-    has_forced = wait and index is None and await _await_inbox(session)
+    has_forced = wait and index is None and await await_inbox(session)
     if wait and not has_forced:
         await _await_batch(session, index)
     indices = [each.index for each in session.holdings.unclaimed()] if index is None else [index]
@@ -100,7 +101,7 @@ async def advance_claim(session: Session, follower: Follower, index: int) -> Cla
 
 
 async def _send_claim(session: Session, message: Message, call: bytes) -> TransactionResult:
-    action = f"claiming {exact_amount(message.value)}"
+    action = f"claiming {'the letter' if message.sender == PORTAL else exact_amount(message.value)}"
     if (result := await try_free(session, action, call)) is not None:
         return result
     if (price := await entry_price(session, child=message.chain)) >= message.value:
@@ -111,7 +112,7 @@ async def _send_claim(session: Session, message: Message, call: bytes) -> Transa
     return await pay_entry(session, action, call, price)
 
 
-async def _await_inbox(session: Session) -> bool:
+async def await_inbox(session: Session) -> bool:
     """See the account's forced transactions through, which may be withdrawals. Return whether it had any."""
 
     async def advance(follower: Follower) -> bool | Wait | None:

@@ -11,7 +11,7 @@ from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import deposit_call
 from noria.childchain.hub.periods import halt_start
 from noria.childchain.hub.prices import deposit_room
-from noria.childchain.hub.views import read_total_locked
+from noria.childchain.hub.views import ChildState, read_total_locked
 from noria.execution.system_contracts import is_reserved
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -30,6 +30,23 @@ async def deposit(session: Session, amount: int, to: Address, *, allow_contract:
     replica, label = session.replica, session.child.label
     if amount <= 0:
         raise DepositRefused("the amount is zero: deposit at least 1 wei")
+    state = await check_deposit(session, to, allow_contract)
+    room = deposit_room(replica.terms, state, await read_total_locked(session.access))
+    if amount > room:
+        raise DepositRefused(
+            f"{exact_amount(amount)} is above the cap of {label}: at most {exact_amount(room)} can still "
+            "be deposited"
+        )
+    child, action = session.child.number, f"depositing {exact_amount(amount)}"
+    if (result := await try_free(session, action, deposit_call(child, to), amount)) is None:
+        call = deposit_call(child, to, amount)
+        result = await pay_entry(session, action, call, await entry_price(session), amount=amount)
+    return result.transaction
+
+
+async def check_deposit(session: Session, to: Address, allow_contract: bool) -> ChildState:
+    """Return the child's state, or raise `DepositRefused` if the child or the recipient is unsafe."""
+    replica, label = session.replica, session.child.label
     if is_reserved(to) or not any(to):
         raise DepositRefused(f"nobody can spend money at {checksum_address(to)}: choose another recipient")
     await replica.sync()
@@ -44,23 +61,13 @@ async def deposit(session: Session, amount: int, to: Address, *, allow_contract:
             f"the operator of {label} has committed a false batch ({replica.fault}): get your money out "
             f"with {session.command('leave')}"
         )
-    room = deposit_room(replica.terms, state, await read_total_locked(session.access))
-    if amount > room:
-        raise DepositRefused(
-            f"{exact_amount(amount)} is above the cap of {label}: at most {exact_amount(room)} can still "
-            "be deposited"
-        )
     has_code = bool(replica.engine.code(replica.safe.hash, to))
     if not allow_contract and not has_code and is_contract(await session.access.code(to)):
         raise UnsafeRecipient(
             f"{checksum_address(to)} is a contract on the main chain but not on {label}, where someone else "
             "could gain control of it: choose another recipient, or insist with --yes (allow_contract=True)"
         )
-    child, action = session.child.number, f"depositing {exact_amount(amount)}"
-    if (result := await try_free(session, action, deposit_call(child, to), amount)) is None:
-        call = deposit_call(child, to, amount)
-        result = await pay_entry(session, action, call, await entry_price(session), amount=amount)
-    return result.transaction
+    return state
 
 
 async def await_deposit(session: Session, transaction: Hash32) -> int:

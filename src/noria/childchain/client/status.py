@@ -11,6 +11,7 @@ from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.session import final_child
+from noria.childchain.client.tokens import Token, Transfer, read_tokens
 from noria.childchain.follower.waits import Wait, batch_wait, message_wait
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.hub.prices import deposit_room
@@ -39,6 +40,8 @@ class ChildStatus:
         The account's committed balance, and its deposits that wait in the inbox.
     withdrawals
         The account's unclaimed withdrawals, each with the seconds until it can be claimed.
+    tokens, transfers
+        The account's committed tokens from the main chain, in their smallest units, and those under way.
     """
 
     number: int
@@ -64,6 +67,8 @@ class ChildStatus:
     withdrawals: tuple[tuple[Message, int], ...]
     rate: int = RATE_MAX
     disk_bytes: int = 0
+    tokens: tuple[tuple[Token, int], ...] = ()
+    transfers: tuple[Transfer, ...] = ()
 
 
 async def read_status(replica: Replica, child: KnownChild, account: Address, now: float) -> ChildStatus:
@@ -76,7 +81,7 @@ async def read_status(replica: Replica, child: KnownChild, account: Address, now
     def left(wait: Wait | None) -> int:
         return 0 if wait is None else max((wait.ends or 0) - present, 0)
 
-    price = None
+    price, tokens = None, await read_tokens(replica, account)
     soonest = latest = 0 if last is None else left(batch_wait(history, last.n))
     if state.operator is not None:
         soonest = max(soonest, terms.window_seconds)
@@ -111,4 +116,6 @@ async def read_status(replica: Replica, child: KnownChild, account: Address, now
         withdrawals=tuple((each, left(message_wait(replica, each.index))) for each in holdings.unclaimed()),
         rate=replica.limits.rate,
         disk_bytes=replica.limits.disk_bytes(terms),
+        tokens=tuple(tokens.balances.items()),
+        transfers=tokens.transfers,
     )

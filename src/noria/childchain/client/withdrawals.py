@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria._core import Transaction
+from noria.bindings.access import EventLog
 from noria.childchain.client.claims import COMMIT_SECONDS, Claim, advance_claim
 from noria.childchain.client.deposits import is_contract
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, UnsafeRecipient
@@ -28,10 +29,14 @@ SEND_GAS: Final = 300_000
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """A withdrawal's transaction. It is forced if it is not committed at the main chain's time `due`."""
+    """A withdrawal's transaction. It is forced if it is not committed at the main chain's time `due`.
+
+    Only the operator's word supports the `logs`.
+    """
 
     transaction: Transaction
     due: int
+    logs: tuple[EventLog, ...] = ()
 
 
 async def withdraw(
@@ -45,14 +50,21 @@ async def withdraw(
     max_fee: int = MAX_FEE_WEI,
 ) -> Sent:
     """Start a withdrawal to the main chain, or to the child `target`."""
-    replica = session.replica
     if amount <= 0:
         raise ChildError("the amount is zero: withdraw at least 1 wei")
-    await replica.sync()
-    await _check_destination(session, recipient, target, allow_contract)
+    await session.replica.sync()
+    await check_destination(session, recipient, target, allow_contract)
     data = send_call(0 if target is None else target.number, recipient)
+    return await send_withdrawal(session, GATEWAY, amount, data, SEND_GAS, forced=forced, max_fee=max_fee)
+
+
+async def send_withdrawal(
+    session: Session, to: Address, value: int, data: bytes, gas: int, *, forced: bool, max_fee: int
+) -> Sent:
+    """Give a withdrawal's call to the operator, or put it into the inbox."""
+    replica = session.replica
     if forced:
-        transaction = sign_forced(session, GATEWAY, amount, data, SEND_GAS)
+        transaction = sign_forced(session, to, value, data, gas)
         await enqueue(session, transaction)
         return Sent(transaction, 0)
     if session.history.operator is None:
@@ -60,12 +72,10 @@ async def withdraw(
             f"{session.child.label} has no operator: add --force, or run {session.command('leave')}"
         )
     async with reach_operator(session.child, replica.engine.chain_id) as operator:
-        transaction = await sign_payment(
-            operator, session.key, GATEWAY, amount, data, gas=SEND_GAS, max_fee=max_fee
-        )
+        transaction = await sign_payment(operator, session.key, to, value, data, gas=gas, max_fee=max_fee)
         session.report(Step("sending the withdrawal", "the operator must run it", WAIT_SECONDS))
-        await submit(operator, transaction)
-    return Sent(transaction, session.now() + min(COMMIT_SECONDS, replica.limits.lag_seconds))
+        result = await submit(operator, transaction)
+    return Sent(transaction, session.now() + min(COMMIT_SECONDS, replica.limits.lag_seconds), result.logs)
 
 
 async def await_withdrawal(session: Session, sent: Sent) -> Claim:
@@ -74,18 +84,24 @@ async def await_withdrawal(session: Session, sent: Sent) -> Claim:
     async def advance(follower: Follower) -> Claim | Wait | None:
         if (committed := succeeded(session, sent.transaction)) is not None:
             return await advance_claim(session, follower, committed.messages[0])
-        if session.history.operator is not None and session.now() < sent.due:
-            return Wait(
-                "waiting for a batch", "the operator must commit the withdrawal, or it is forced", sent.due
-            )
-        return await push(session, follower, sent.transaction)
+        return await advance_commit(session, follower, sent)
 
     return await session.until(advance, LEAVER_DUTIES)
 
 
-async def _check_destination(
+async def advance_commit(session: Session, follower: Follower, sent: Sent) -> Wait | None:
+    """Take the next step for a withdrawal that is not committed."""
+    if session.history.operator is not None and session.now() < sent.due:
+        return Wait(
+            "waiting for a batch", "the operator must commit the withdrawal, or it is forced", sent.due
+        )
+    return await push(session, follower, sent.transaction)
+
+
+async def check_destination(
     session: Session, recipient: Address, target: KnownChild | None, allow_contract: bool
 ) -> None:
+    """Raise `ChildError` if a withdrawal could be lost at this recipient."""
     replica, shown = session.replica, checksum_address(recipient)
     if recipient == GATEWAY or not any(recipient) or (target is not None and is_reserved(recipient)):
         raise ChildError(f"nobody can spend money at {shown}: choose another recipient")

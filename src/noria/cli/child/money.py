@@ -6,11 +6,12 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.childchain.client import claims, deposits, leaving, withdrawals
+from noria.childchain.client import claims, deposits, withdrawals
 from noria.childchain.client.names import find_child
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
-from noria.cli.child.session import claim_fields, run_session
+from noria.childchain.client.tokens import Transfer
+from noria.cli.child.session import claim_fields, run_session, token_fields, transfer_fields
 from noria.cli.shared.child_options import MAX_FEE, ChildArgument, MaxFeeOption, ParentOption
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
@@ -18,13 +19,23 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show
+from noria.portal.client import leaving, tokens
+from noria.portal.client.delivery import deliver
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Address
 
 app = typer.Typer()
 REPEAT: Final = "run the same command again to continue"
+RESUME: Final = "`noria child status` shows a transfer that was sent, and the command that completes it"
 
-AmountArgument = Annotated[str, typer.Argument(help='Amount with its unit: "1.5 NOR".', metavar="AMOUNT")]
+AmountArgument = Annotated[
+    str, typer.Argument(help='Amount with its unit: "1.5 NOR". With --token, a number.', metavar="AMOUNT")
+]
+TokenOption = Annotated[
+    str | None, typer.Option(help="Move this ERC-20 token of the main chain instead.", metavar="ADDRESS")
+]
+AgainOption = Annotated[bool, typer.Option("--again", help="Send tokens while such a transfer is under way.")]
 RecipientOption = Annotated[
     str | None,
     typer.Option(help="Account that gets the money.", metavar="ADDRESS", show_default="the sender"),
@@ -32,7 +43,7 @@ RecipientOption = Annotated[
 YesOption = Annotated[bool, typer.Option("--yes", help="Accept a contract as the recipient.")]
 
 
-@app.command(epilog=examples('noria child deposit shop "5 NOR"'))
+@app.command(epilog=examples('noria child deposit shop "5 NOR"', "noria child deposit shop 12.5 --token 0x…"))
 @with_groups
 def deposit(
     *,
@@ -40,31 +51,37 @@ def deposit(
     amount: AmountArgument,
     recipient: RecipientOption = None,
     wait: Annotated[bool, typer.Option(help="Wait until the child credits the money.")] = True,
+    token: TokenOption = None,
+    again: AgainOption = False,
     yes: YesOption = False,
     parent: ParentOption = None,
     keys: KeyOptions,
     json_output: JsonOption = False,
 ) -> None:
-    """Move money from the main chain to a child."""
-    wei = amount_option(amount, "AMOUNT")
+    """Move money or tokens from the main chain to a child."""
+    wei, main_token = _amount_or_token(amount, token)
     key = keys.key()
     to = key.address if recipient is None else address_option(recipient, "--recipient")
 
     async def operation(session: Session) -> None:
+        if main_token is not None:
+            moved = await tokens.deposit(session, main_token, amount, to, allow_contract=yes, again=again)
+            return await _complete(session, moved, wait, json_output)
         sent = await deposits.deposit(session, wei, to, allow_contract=yes)
         block = await deposits.await_deposit(session, sent) if wait else None
         place = "arrived on" if wait else "waits in the inbox of"
         text = f"{exact_amount(wei)} {place} {session.child.label} for {checksum_address(to)}"
         show(json_output, text, transaction=sent, wei=str(wei), recipient=to, block=block)
 
-    run_session(
-        child, parent, key, operation, "a deposit that was sent still arrives; see `noria child status`"
-    )
+    hint = RESUME if token else "a deposit that was sent still arrives; see `noria child status`"
+    run_session(child, parent, key, operation, hint)
 
 
 @app.command(
     epilog=examples(
-        'noria child withdraw shop "2 NOR" --wait', 'noria child withdraw shop "2 NOR" --to till --wait'
+        'noria child withdraw shop "2 NOR" --wait',
+        'noria child withdraw shop "2 NOR" --to till --wait',
+        "noria child withdraw shop 12.5 --token 0x… --wait",
     )
 )
 @with_groups
@@ -80,19 +97,36 @@ def withdraw(
     wait: Annotated[bool, typer.Option("--wait", help="Wait until it is final, and claim it.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Bypass the operator.")] = False,
     max_fee: MaxFeeOption = MAX_FEE,
+    token: TokenOption = None,
+    again: AgainOption = False,
     yes: YesOption = False,
     parent: ParentOption = None,
     keys: KeyOptions,
     json_output: JsonOption = False,
 ) -> None:
-    """Move money from a child to the main chain, or to another child."""
-    wei, limit = amount_option(amount, "AMOUNT"), amount_option(max_fee, "--max-fee")
+    """Move money or tokens from a child to the main chain, or money to another child."""
+    (wei, named), limit = _amount_or_token(amount, token), amount_option(max_fee, "--max-fee")
     if to is not None and to.startswith("0x"):
         raise BadArgument("--to names a child: use --recipient for an account")
+    if to is not None and named is not None:
+        raise BadArgument("tokens move between children in two steps: omit --to, and deposit them afterwards")
     key = keys.key()
     receiver = key.address if recipient is None else address_option(recipient, "--recipient")
 
     async def operation(session: Session) -> None:
+        if named is not None:
+            moved = await tokens.withdraw(
+                session,
+                named,
+                amount,
+                receiver,
+                forced=force,
+                allow_contract=yes,
+                again=again,
+                wait=wait,
+                max_fee=limit,
+            )
+            return await _complete(session, moved, wait, json_output, forced=force)
         target = None if to is None else find_child(session.child.parent, to)
         sent = await withdrawals.withdraw(
             session, wei, receiver, target, forced=force, allow_contract=yes, max_fee=limit
@@ -107,7 +141,8 @@ def withdraw(
         text = f"{step}\nthen run {session.command('claim')}"
         show(json_output, text, transaction=sent.transaction.hash, claim=None)
 
-    run_session(child, parent, key, operation, "`noria child claim` completes a withdrawal that was sent")
+    hint = RESUME if token else "`noria child claim` completes a withdrawal that was sent"
+    run_session(child, parent, key, operation, hint)
 
 
 @app.command(epilog=examples("noria child claim shop", "noria child claim shop 17 --wait"))
@@ -137,22 +172,61 @@ def claim(
 @app.command(epilog=examples("noria child leave shop", "noria child leave 3 --private-key-file key.txt"))
 @with_groups
 def leave(
-    *, child: ChildArgument, parent: ParentOption = None, keys: KeyOptions, json_output: JsonOption = False
+    *,
+    child: ChildArgument,
+    token: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Take out only this token. May be repeated.", metavar="ADDRESS", show_default="all"
+        ),
+    ] = None,
+    parent: ParentOption = None,
+    keys: KeyOptions,
+    json_output: JsonOption = False,
 ) -> None:
-    """Move all of an account's money to the main chain, whatever the operator does.
+    """Move all of an account's money and tokens to the main chain, whatever the operator does.
 
     It needs only the key, the child's number, a main-chain node and money for fees on the main chain. You can
-    interrupt and repeat it. First take money out of contracts with `noria child force`.
+    interrupt and repeat it. First take them out of contracts with `noria child force`.
     """
-    key = keys.key()
-    left = run_session(child, parent, key, leaving.leave, REPEAT)
-    lines = [str(each) for each in left.claims] or [
-        f"nothing to withdraw for {checksum_address(key.address)} in the child's committed blocks"
-    ]
+    key, chosen = keys.key(), [address_option(each, "--token") for each in token or ()]
+    left, moved, staying = run_session(child, parent, key, lambda each: leaving.leave(each, chosen), REPEAT)
+    lines = [*map(str, left.claims), *(_arrival(each, "the main chain") for each in moved)]
+    lines += [f"{each.format(amount)} stays behind" for each, amount in staying]
+    if not lines:
+        lines = [f"nothing to withdraw for {checksum_address(key.address)} in the child's committed blocks"]
     if left.remaining:
         because = "" if left.problems else ", less than a withdrawal costs"
         lines.append(f"{exact_amount(left.remaining)} stays on the child{because}")
     paid = [claim_fields(each) for each in left.claims]
-    show(json_output, "\n".join(lines), claims=paid, remaining_wei=str(left.remaining))
+    show(
+        json_output,
+        "\n".join(lines),
+        claims=paid,
+        remaining_wei=str(left.remaining),
+        transfers=[transfer_fields(each) for each in moved],
+        remaining_tokens=[token_fields(*each) for each in staying],
+    )
     if left.problems:
         raise CommandError("; ".join(left.problems))
+
+
+def _amount_or_token(amount: str, token: str | None) -> tuple[int, Address | None]:
+    """Only the chain knows a token's decimals, so its amount is read later."""
+    return (amount_option(amount, "AMOUNT"), None) if token is None else (0, address_option(token, "--token"))
+
+
+async def _complete(
+    session: Session, transfer: Transfer, wait: bool, json_output: bool, *, forced: bool = False
+) -> None:
+    command = transfer.command(session.child.reference)
+    text = f"{transfer} is under way; if nobody else completes the transfer, run {command}"
+    if wait:
+        session.report(Step(f"sent {transfer}", f"after an interruption, continue with {command}"))
+        await deliver(session, transfer.id, forced=forced)
+        text = _arrival(transfer, session.child.label if transfer.target else "the main chain")
+    show(json_output, text, arrived=wait, **transfer_fields(transfer))
+
+
+def _arrival(transfer: Transfer, place: str) -> str:
+    return f"{transfer} arrived on {place} for {checksum_address(transfer.recipient)}"

@@ -12,6 +12,7 @@ from noria.childchain.client.claims import Claim
 from noria.childchain.client.names import find_child
 from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import Session, open_replica
+from noria.childchain.client.tokens import Token, Transfer
 from noria.childchain.messages import Message
 from noria.cli.shared.node_access import connected
 from noria.node.logs import configure_logging
@@ -51,6 +52,17 @@ def message_fields(message: Message) -> dict[str, object]:
         "recipient": message.to,
         "wei": str(message.value),
     }
+
+
+def token_fields(token: Token, amount: int) -> dict[str, object]:
+    """Describe an amount of a token for `show`. `units` counts its smallest unit."""
+    return {"token": token.address, "symbol": token.symbol, "decimals": token.decimals, "units": str(amount)}
+
+
+def transfer_fields(transfer: Transfer) -> dict[str, object]:
+    """Describe a token transfer for `show`."""
+    fields = {"id": transfer.id, "chain": transfer.target, "recipient": transfer.recipient}
+    return fields | token_fields(transfer.token, transfer.amount)
 
 
 def claim_fields(claim: Claim) -> dict[str, object]:

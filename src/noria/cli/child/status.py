@@ -15,7 +15,7 @@ from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import final_child, open_replica
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.hub.views import read_child, read_count
-from noria.cli.child.session import message_fields
+from noria.cli.child.session import message_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import ParentOption
 from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.formatting import short_amount
@@ -63,6 +63,8 @@ def status(
     for name in ("bond", "locked", "deposit_room", "price", "balance", "arriving"):
         fields[f"{name}_wei"] = None if (wei := fields.pop(name)) is None else str(wei)
     fields["withdrawals"] = [message_fields(each) | {"seconds": left} for each, left in found.withdrawals]
+    fields["tokens"] = [token_fields(*each) for each in found.tokens]
+    fields["transfers"] = [transfer_fields(each) for each in found.transfers]
     show(json_output, "\n".join(f"{name:<12} {one_line(text)}" for name, text in _rows(found)), **fields)
 
 
@@ -128,6 +130,11 @@ def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
     for message, seconds in found.withdrawals:
         due = f"final in {format_duration(seconds)}" if seconds else "ready for `noria child claim`"
         yield "withdrawal", f"number {message.index}, {exact_amount(message.value)}: {due}"
+    for token, amount in found.tokens:
+        yield "token", token.format(amount)
+    for each in found.transfers:
+        way = "to the child" if each.target else "to the main chain"
+        yield "transfer", f"{each} {way}: {each.command(found.name or found.number)} completes it"
 
 
 async def _list(parent: str | None, json_output: bool) -> None:

@@ -1,0 +1,90 @@
+"""Leaving a child with an account's tokens as well as its money. It stores nothing, and needs no operator."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from noria.bindings.access import CallReverted
+from noria.bindings.portal.calls import send_token_call
+from noria.bindings.portal.letters import MAIN
+from noria.bindings.sending import TransactionReverted
+from noria.childchain.client import leaving
+from noria.childchain.client.claims import await_inbox
+from noria.childchain.client.errors import ChildError
+from noria.childchain.client.forcing import enqueue, sign_forced
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Session
+from noria.childchain.client.tokens import Token, TokenHoldings, Transfer, read_tokens
+from noria.execution.system_contracts import PORTAL
+from noria.portal.client.delivery import deliver
+from noria.portal.client.tokens import SEND_TOKEN_GAS, provide_gas_money
+from noria.primitives.types import Address
+
+UNCHOSEN_MAX: Final = 20
+"""Balances and transfers that leave unasked. Each costs fees, and anybody can send worthless tokens."""
+
+
+class Left(NamedTuple):
+    """The result for the money, with all problems; the tokens that arrived; and those that stay."""
+
+    departure: leaving.Departure
+    arrived: list[Transfer]
+    staying: list[tuple[Token, int]]
+
+
+async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
+    """Take out the `chosen` tokens, by default all, and the money. Any token that stays is a problem."""
+    account, problems, failed = session.key.address, [], set[bytes]()
+
+    async def read() -> TokenHoldings:
+        await session.replica.sync()
+        return await read_tokens(session.replica, account)
+
+    def is_wanted(token: Token) -> bool:
+        return token.address in wanted
+
+    async def complete(transfer: Transfer) -> bool:
+        try:
+            await deliver(session, transfer.id, forced=True)
+        except (ChildError, CallReverted, TransactionReverted) as error:
+            problems.append(f"{transfer} did not arrive: {error}")  # One token must not hold up the others.
+            failed.add(transfer.id)
+        return transfer.id not in failed
+
+    held = await read()
+    wanted = {held.find(each).address for each in chosen} or {each.address for each, _ in held.staying}
+    if not chosen and len(held.staying) > UNCHOSEN_MAX:
+        problems.append(
+            f"{len(held.staying)} balances and transfers cost a fee each: choose tokens with --token"
+        )
+        wanted.clear()
+    # The operator can run a transaction that it held back, and so change a balance or use up a nonce.
+    for _ in range(leaving.TRIES_MAX if wanted else 0):
+        await await_inbox(session)
+        for each in (await read()).transfers:
+            if (
+                each.target != MAIN
+                and each.recipient == account
+                and is_wanted(each.token)
+                and each.id not in failed
+            ):
+                await complete(each)
+        held = await read()
+        if not (due := [each for each in held.balances if is_wanted(each)]):
+            break
+        await provide_gas_money(session)
+        for token in due:
+            session.report(
+                Step(f"withdrawing {token.format(held.balances[token])} from {session.child.label}")
+            )
+            call = send_token_call(MAIN, held.local[token], account, held.balances[token])
+            await enqueue(session, sign_forced(session, PORTAL, 1, call, SEND_TOKEN_GAS))
+            await session.replica.sync()
+    leaves = [each for each in (await read()).transfers if each.target == MAIN and is_wanted(each.token)]
+    departure = await leaving.leave(session)
+    arrived = [each for each in leaves if await complete(each)]
+    if (staying := (await read()).staying) and not problems:
+        problems.append(f"tokens stay behind: run {session.command('leave')} again to take them out")
+    return Left(replace(departure, problems=(*departure.problems, *problems)), arrived, staying)

@@ -1,0 +1,199 @@
+"""Starts a transfer of tokens between the main chain and a child. `delivery.deliver` completes it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec.json import decode
+
+from noria.bindings.access import CallReverted, ChainAccess, EventLog
+from noria.bindings.access_json import ReceiptJson, decode_receipt
+from noria.bindings.portal.calls import send_token_call
+from noria.bindings.portal.events import Written, decode_event, topic_of
+from noria.bindings.portal.letters import MAIN, Letter, LetterKind, Tokens
+from noria.childchain.client.deposits import check_deposit
+from noria.childchain.client.entries import entry_price, pay_entry
+from noria.childchain.client.errors import ChildError, DepositRefused
+from noria.childchain.client.forcing import succeeded
+from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Session
+from noria.childchain.client.tokens import ERC20, Token, Transfer, read_tokens
+from noria.childchain.client.withdrawals import (
+    SEND_GAS,
+    Sent,
+    advance_commit,
+    check_destination,
+    send_withdrawal,
+)
+from noria.childchain.follower.service import LEAVER_DUTIES, Follower
+from noria.childchain.follower.waits import Wait
+from noria.childchain.hub.calls import deposit_call
+from noria.childchain.hub.prices import GAS_MONEY_WEI
+from noria.childchain.hub.views import has_portal
+from noria.childchain.rules import LETTER_ROOM
+from noria.execution.system_contracts import PORTAL, is_reserved
+from noria.portal.costs import letter_cost
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import ZERO_HASH, Address
+
+LETTER_BYTES_MAX: Final = 640
+"""A transfer's letter, with the longest name and symbol."""
+DEFAULT_DECIMALS: Final = 18
+"""What `Portal` assumes of a token that names none."""
+SEND_TOKEN_GAS: Final = SEND_GAS + 200_000
+
+
+async def deposit(
+    session: Session,
+    address: Address,
+    amount: str,
+    to: Address,
+    *,
+    allow_contract: bool = False,
+    again: bool = False,
+) -> Transfer:
+    """Approve an `amount` such as ``"12.5"`` and put it into the child's inbox, or raise `ChildError`."""
+    main, child, account = session.access, session.child, session.key.address
+    await check_deposit(session, to, allow_contract)
+    if not await has_portal(main, child.number):
+        raise DepositRefused(f"{child.label} has no Portal, and never takes tokens: use a newer child")
+    if (balance := await _view(main, address, "balanceOf", account)) is None:
+        raise DepositRefused(
+            f"{checksum_address(address)} is no ERC-20 token on the main chain: check --token"
+        )
+    decimals, symbol = await _view(main, address, "decimals"), await _view(main, address, "symbol")
+    token = Token.named(address, symbol or b"", DEFAULT_DECIMALS if decimals is None else decimals)
+    units = token.parse(amount)
+    if not again:
+        # The token may have charged for the earlier transfer, so any amount counts as equal.
+        known = (await read_tokens(session.replica, account)).transfers
+        _refuse_repeat(session, (each for each in known if each.target != MAIN), token, to)
+    _check_balance(session, token, balance, units, "on the main chain")
+    try:
+        if (allowed := await _view(main, address, "allowance", account, PORTAL) or 0) < units:
+            for limit in (0, units) if allowed else (units,):  # Some tokens change only an allowance of zero.
+                action = f"allowing Portal to take {token.format(limit)}"
+                await session.call_main(action, address, ERC20.encode("approve", PORTAL, limit))
+        fee = await entry_price(session, LETTER_ROOM + LETTER_BYTES_MAX)
+        action = f"depositing {token.format(units)} for a fee of about {exact_amount(fee)}"
+        # The price may double meanwhile. Portal returns the change.
+        result = await session.call_main(
+            action, PORTAL, send_token_call(child.number, address, to, units), 2 * fee
+        )
+    except CallReverted as error:
+        raise DepositRefused(f"the deposit of {token} fails, so none was sent: {error.reason}") from None
+    return _transfers(result.logs, token, account)[-1]
+
+
+async def withdraw(
+    session: Session,
+    address: Address,
+    amount: str,
+    to: Address,
+    *,
+    forced: bool = False,
+    allow_contract: bool = False,
+    again: bool = False,
+    wait: bool = True,
+    max_fee: int = MAX_FEE_WEI,
+) -> Transfer:
+    """Burn an `amount` on the child for `to` on the main chain, and wait until a true batch contains that.
+
+    Without `wait`, the operator's receipt is enough.
+    """
+    replica, account = session.replica, session.key.address
+    await replica.sync()
+    if is_reserved(to):
+        raise ChildError(f"nobody can spend tokens at {checksum_address(to)}: choose another recipient")
+    await check_destination(session, to, None, allow_contract)
+    held = await read_tokens(replica, account)
+    token = held.find(address)
+    local, units, reward = held.local[token], token.parse(amount), 1
+    balance, known, place = held.balances.get(token, 0), list(held.transfers), "in committed blocks"
+    if not forced and session.history.operator is not None:
+        async with reach_operator(session.child, replica.engine.chain_id) as operator:
+            balance, place = await _view(operator, local, "balanceOf", account) or 0, "on the child"
+            first, last = replica.safe.number + 1, (await operator.head()).number
+            if first <= last and not again:
+                logs = await operator.logs(
+                    [PORTAL], [[topic_of(Written)], None, None, [ZERO_HASH]], first, last
+                )
+                known += _transfers(logs, token, account)
+        data = Tokens(token.address, units).encode()
+        letter = Letter(LetterKind.TOKENS, session.child.number, MAIN, ZERO_HASH, account, to, 0, data)
+        reward = 2 * await letter_cost(session.access, letter)  # The base fee can rise during the window.
+    if not again:
+        _refuse_repeat(
+            session, (each for each in known if (each.target, each.amount) == (MAIN, units)), token, to
+        )
+    _check_balance(session, token, balance, units, place)
+    if forced:
+        await provide_gas_money(session)
+    elif reward > 1:
+        session.report(
+            Step(f"withdrawing {token.format(units)}", f"its delivery earns {exact_amount(reward)}")
+        )
+    call = send_token_call(MAIN, local, to, units)
+    sent = await send_withdrawal(
+        session, PORTAL, reward, call, SEND_TOKEN_GAS, forced=forced, max_fee=max_fee
+    )
+    if not wait and (reported := _transfers(sent.logs, token, account)):
+        return reported[-1]
+    return await _await_commit(session, sent, token)
+
+
+async def provide_gas_money(session: Session) -> None:
+    """Let an account that has only tokens on the child pay for forced calls, and rewards of 1 wei."""
+    if session.holdings.spendable() < GAS_MONEY_WEI // 10:
+        action = f"depositing {exact_amount(GAS_MONEY_WEI)} as gas money"
+        call = deposit_call(session.child.number, session.key.address, GAS_MONEY_WEI)
+        await pay_entry(session, action, call, await entry_price(session), amount=GAS_MONEY_WEI)
+        await session.replica.sync()
+
+
+async def _await_commit(session: Session, sent: Sent, token: Token) -> Transfer:
+    engine = session.replica.engine
+
+    async def advance(follower: Follower) -> Transfer | Wait | None:
+        if succeeded(session, sent.transaction) is None:
+            return await advance_commit(session, follower, sent)
+        block, _, index = engine.transaction_location(sent.transaction.hash) or (b"", 0, 0)
+        receipt = decode_receipt(decode(engine.receipt_json(block, index) or b"", type=ReceiptJson))
+        return _transfers(receipt.logs, token, session.key.address)[-1]
+
+    return await session.until(advance, LEAVER_DUTIES)
+
+
+def _transfers(logs: Iterable[EventLog], token: Token, sender: Address) -> list[Transfer]:
+    letters = (event.letter for event in map(decode_event, logs) if isinstance(event, Written))
+    own = (each for each in letters if each.sender == sender)
+    return [
+        Transfer.of(each, token) for each in own if each.tokens and each.tokens.main_token == token.address
+    ]
+
+
+def _refuse_repeat(session: Session, transfers: Iterable[Transfer], token: Token, to: Address) -> None:
+    for each in transfers:
+        if (each.token.address, each.sender, each.recipient) == (token.address, session.key.address, to):
+            raise ChildError(
+                f"{each} is already under way to this recipient: "
+                f"{each.command(session.child.reference)} completes that, and --again sends more"
+            )
+
+
+def _check_balance(session: Session, token: Token, balance: int, amount: int, place: str) -> None:
+    if balance < amount:
+        raise ChildError(
+            f"{checksum_address(session.key.address)} has only {token.format(balance)} {place}: send less"
+        )
+
+
+async def _view(access: ChainAccess, token: Address, name: str, *arguments: object) -> Any:
+    """Return None if the token lacks the function."""
+    try:
+        return ERC20.decode(name, await access.call(token, ERC20.encode(name, *arguments)))
+    except CallReverted:
+        return None
