@@ -15,14 +15,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-CELSIUS = {"Berlin": 21.3, "Oslo": -3.5}
+PAGES = {
+    "/now?city=Berlin": {"celsius": 21.3},
+    "/now?city=Oslo": {"celsius": -3.5},
+    "/rain?city=Leeds&month=2026-06": {"mm": 21},
+    "/rain?city=Bergen&month=2026-06": {"mm": 132},
+}
 
 
 class Weather(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        city = self.path.removeprefix("/now?city=")
-        content = json.dumps({"celsius": CELSIUS.get(city)}).encode()
-        self.send_response(200 if city in CELSIUS else 404)
+        content = json.dumps(PAGES.get(self.path)).encode()
+        self.send_response(200 if self.path in PAGES else 404)
         self.send_header("Content-Length", str(len(content)))
         self.end_headers()
         self.wfile.write(content)

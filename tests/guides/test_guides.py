@@ -21,6 +21,7 @@ RUN_ELSEWHERE = {
     "examples/confidential/README.md": "docs/guide/confidential.md",
     "examples/court/README.md": "docs/guide/court.md",
     "examples/inference/README.md": "docs/guide/inference.md",
+    "examples/insurer/README.md": "docs/guide/applications.md",
     "examples/words/README.md": "tests/examples/test_words.py",
 }
 """Examples that are too costly to run twice, each with the page or test that runs it."""
