@@ -129,6 +129,7 @@ def test_the_stand_in_answers_the_commands_and_refuses_feeds(tmp_path, dev_keys)
             common += ("--private-key-file", key)
             asked = noria("oracle", "ask", *common)
             assert asked.stdout.strip() == "-3.5", asked
+            assert "its log gives the cause" in noria("oracle", "explain", "1", "--node", node.url).stdout
             opened = noria("oracle", "feed", *common, "--panel", "--fund", "1 NOR")
             assert_one_line_error(opened, 1, "serves no feeds")
             assert node.stop() == (0, "", "")

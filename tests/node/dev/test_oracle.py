@@ -296,7 +296,6 @@ async def test_results_that_no_panel_could_give_are_refused(dev):
         assert (failure.code, words in failure.message) == (-32602, True), failure.message
 
 
-@pytest.mark.long
 async def test_the_insurer_asks_a_website_and_a_model_through_portal(start, site):
     python_runtime()
     site.pages["/rain"] = b'{"mm": 21}'

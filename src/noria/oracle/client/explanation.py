@@ -18,7 +18,7 @@ from noria.oracle.computations.typed_values import show_data
 from noria.oracle.descriptions import published_document
 from noria.oracle.hub.events import Answered
 from noria.oracle.hub.state import FeedState
-from noria.oracle.hub.views import read_request
+from noria.oracle.hub.views import read_panel, read_request
 from noria.oracle.observation import error_value, within_spread
 from noria.oracle.sources.checks import first_difference
 from noria.oracle.sources.document import SourceDocument
@@ -55,6 +55,8 @@ async def explain_request(access: RpcAccess, number: int) -> list[str]:
         state = "has expired" if request is None else "is still open"
     given = show_data(asked.args, source.computation.inputs) if source.computation else quote(asked.args)
     lines = [f"request {number} for {quote(source.title.encode())} with {given} {state}"]
+    if (panel := await read_panel(access)) and panel.is_stand_in:
+        return [*lines, "`noria dev --oracle` stands in for the panel: its log gives the cause of an error"]
     question = request_question(access.chain_id, number, asked.requester, asked.source, asked.args)
     for attempt, delay in enumerate(TRY_DELAYS_SECONDS, 1):
         if (time := block.timestamp + delay) <= until:

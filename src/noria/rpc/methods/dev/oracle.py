@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from noria.oracle.stand_in import InvalidAnswer
 from noria.primitives.types import Hash32
 from noria.rpc.context import Context
 from noria.rpc.errors import invalid_params, server_error
@@ -28,6 +27,8 @@ async def set_answer(
     err: _BytesArg = None,
 ) -> None:
     """Fix what callbacks get for a source and an input (null for any), or with no result release it."""
+    from noria.oracle.stand_in import InvalidAnswer  # Importing it would delay every node's start.
+
     if context.node.stand_in is None:
         raise server_error("this chain has no panel: start it with `noria dev --oracle`")
     try:
