@@ -11,9 +11,10 @@ import pytest
 from eth_abi.abi import decode, encode
 
 from noria.bindings.market.calls import call_data
+from noria.childchain.hub.calls import create_call
 from noria.cli.oracle.loading import load_source
 from noria.execution.dev.contracts import STAND_IN_ROSTER
-from noria.execution.system_contracts import ORACLE_HUB
+from noria.execution.system_contracts import CHAIN_HUB, ORACLE_HUB
 from noria.node.dev.node import DevConfig, DevNode
 from noria.node.dev.oracle import ROUNDS_MAX, StandInConfig
 from noria.node.errors import InvalidConfiguration
@@ -158,6 +159,17 @@ async def test_an_error_moves_the_clock_to_the_last_try(dev, interval):
     assert (answer, bool(error)) == (b"", True)
     before = int((await dev("eth_getBlockByHash", asked["blockHash"], False))["timestamp"], 16)
     assert before + 60 <= dev.chain.head.timestamp <= dev.chain.now < before + 60 + WAIT_SECONDS
+
+
+async def test_the_clock_does_not_jump_while_a_child_has_an_operator(dev):
+    await dev.send(hexed(CHAIN_HUB), create_call(), 1_000 * NOR)
+    await dev("evm_setBlockTimestampInterval", 1)
+    await dev.ask("Atlantis")
+    await dev.ask()
+    assert await dev.results() == [(number(21), b"")]
+    await dev("evm_increaseTime", 60)
+    await dev.until_results(2)
+    assert await dev.failed_transactions() == []
 
 
 async def test_a_page_that_breaks_the_fetching_rules_is_not_fetched(dev, site):

@@ -16,6 +16,7 @@ from noria._core import NoriaError, Transaction, build_transaction
 from noria.bindings.access import ChainAccessError
 from noria.bindings.access_json import call_object
 from noria.bindings.execution_access import ExecutionAccess
+from noria.childchain.hub.views import read_child, read_count
 from noria.execution.dev.chain import DevChain
 from noria.execution.errors import InvalidTimestamp
 from noria.execution.system_contracts import ORACLE_HUB
@@ -140,11 +141,15 @@ class StandIn:
 
     async def _follow(self) -> None:
         while True:
-            with suppress(SubscriptionClosed):
-                async with self._chain.events.subscribe_heads() as heads:
-                    async for _ in heads:
-                        heads.drain()
-                        await self.answer()
+            async with self._chain.events.subscribe_heads() as heads:
+                while heads.closed is None:
+                    await self.answer()
+                    # A result that is left may be waiting for the clock.
+                    with suppress(SubscriptionClosed, TimeoutError):
+                        async with asyncio.timeout(1 if self._results else None):
+                            await heads.get()
+                    heads.drain()
+                if heads.closed != "slow-subscriber":
                     return
 
     async def _round(self) -> list[bytes]:
@@ -157,9 +162,8 @@ class StandIn:
                 )
         requests = await views.read_open_requests(access)
         self._results = {each: self._results[each] for each in requests if each in self._results}
-        for request in requests[:ANSWERS_MAX]:
-            if request not in self._results:
-                self._results[request] = await self._result(request), set()
+        for request in [each for each in requests if each not in self._results][:ANSWERS_MAX]:
+            self._results[request] = await self._result(request), set()
         # The head may have changed while the sources ran.
         ready = [
             (request, *found)
@@ -167,9 +171,11 @@ class StandIn:
             if (found := self._results.get(request))
             and sum(chain.engine.transaction_location(each) is not None for each in found[1]) < _FAILURES_MAX
         ]
+        now = await self._reach(max((result.time(request) for request, result, _ in ready), default=0))
+        ready = [(request, result, sent) for request, result, sent in ready if result.time(request) <= now]
+        del ready[ANSWERS_MAX:]
         if not ready or (panel := await views.read_panel(access)) is None:
             return await self._offer([])
-        self._reach(max(result.time(request) for request, result, _ in ready))
         root = await views.read_genesis_root(access)
         hashes = await self._offer([result.call(request, panel.number, root) for request, result, _ in ready])
         for (_, _, sent), tx_hash in zip(ready, hashes, strict=True):
@@ -196,14 +202,22 @@ class StandIn:
         text = reading.error or reading.text or b""
         return Result(reading.value, text, reading.error is not None, reading.record_id)
 
-    def _reach(self, time: int) -> None:
-        """Let the next block have at least this time."""
+    async def _reach(self, time: int) -> int:
+        """Move the next block to at least this time if that does no harm, and return its time."""
         clock, parent = self._chain.clock, self._chain.head.timestamp
-        if clock.next_timestamp(parent) < time:
+        # After a jump, an operator must replace its blocks. Their requests would get new ids, and fail again.
+        if clock.next_timestamp(parent) < time and not await self._has_operator():
             clock.continue_from(max(time, clock.now()))
-        # The developer has fixed the next block's time or the interval.
-        if clock.next_timestamp(parent) < time:
+        # The developer may have fixed the next block's time or the interval.
+        if clock.next_timestamp(parent) < time <= clock.now():
             clock.set_next(time, parent=parent)
+        return clock.next_timestamp(parent)
+
+    async def _has_operator(self) -> bool:
+        for number in range(await read_count(self._access), 0, -1):
+            if (child := await read_child(self._access, number)) and child.operator is not None:
+                return True
+        return False
 
     async def _offer(self, calls: Sequence[tuple[bytes, int]]) -> list[bytes]:
         """Make these calls of the hub, with their gas limits, the sender's only waiting transactions."""
