@@ -66,6 +66,7 @@ READING = {
     *("model import", "model install", "model list", "wallet balance", "enclave list", "doctor"),
     *("miner status", "miner earnings", "miner oracle status", "chain checkpoint"),
     *("child list", "child status", "child add", "oracle list", "oracle verify", "oracle explain"),
+    "oracle request",
 }
 
 

@@ -23,6 +23,9 @@ COMMANDS: Final = {
         "oracle.money:claim", "Withdraw your credit: refunds, your sources' fees and a reporter's earnings."
     ),
     "ask": Lazy("oracle.ask:ask", "Ask the panel once. The source and the arguments become public."),
+    "request": Lazy(
+        "oracle.request:request", "Say where a request, a message or a token transfer is, and why it waits."
+    ),
     "verify": Lazy(
         "oracle.verify:verify",
         "Check an answer or a feed's round: its signatures, and a new run of each reporter's record.",

@@ -18,6 +18,7 @@ from noria.rpc.methods import (
     identity,
     net_web3,
     noria,
+    portal,
     txpool,
 )
 from noria.rpc.registry import Registry
@@ -41,6 +42,7 @@ def registry_for(*, development: bool, consensus: bool = False) -> Registry:
         debug,
         txpool,
         accounts,
+        portal,
     ):
         registry.include(module.registry)
     if development:

@@ -3,13 +3,13 @@
 
 import { optional } from "./data.js";
 import { call } from "./rpc.js";
+import { bytesOf } from "./text.js";
 
 const ENTRIES_MAX = 500;
 const VALUES_MAX = 2_000;
 const WORD = 64;
 const TYPE = /^(address|bool|string|bytes\d{0,2}|u?int\d{1,3}|tuple|function|u?fixed\d+x\d+)(\[\d*\])*$/;
 const keyOf = (address) => `abi ${address.toLowerCase()}`;
-const bytesOf = (digits) => Uint8Array.from(digits.match(/../g) ?? [], (byte) => parseInt(byte, 16));
 
 export function addedAbi(address) {
   try {

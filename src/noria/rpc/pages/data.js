@@ -11,6 +11,8 @@ const TICKS = {
   noria_account: 5,
   noria_transactions: 5,
   noria_enclaves: 5,
+  noria_inbox: 5,
+  noria_source: 30,
   noria_machine: 5,
   noria_minerTerms: 5,
   noria_miners: 5,

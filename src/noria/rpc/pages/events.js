@@ -1,12 +1,23 @@
 // Events in words. Only the system contracts get sentences: any other contract could imitate their events.
 
 import { count, countOf } from "./format.js";
-import { untrusted } from "./text.js";
-import { addressLink as who, amount, hourlyPrice, jobLink as job, joined, link } from "./widgets.js";
+import { bytesOf, dataOf, untrusted } from "./text.js";
+import {
+  addressLink as who,
+  amount,
+  chainName,
+  hourlyPrice,
+  isPortal,
+  jobLink as job,
+  joined,
+  letterLink as letter,
+  link,
+} from "./widgets.js";
 
 const child = (number) => link(`child/${number}`, `child ${number}`);
-const utf8 = (data) =>
-  new TextDecoder().decode(Uint8Array.from(data.slice(2).match(/../g) ?? [], (byte) => parseInt(byte, 16)));
+const utf8 = (data) => new TextDecoder().decode(bytesOf(data.slice(2)));
+/** A field of a struct, from the node or from `abi.js`. */
+const field = (struct, name) => struct[name] ?? struct.find((each) => each.name === name).value;
 /** A template whose values may be elements. */
 const say = (words, ...values) => words.map((text, index) => [text, values[index]]);
 
@@ -35,6 +46,18 @@ const SENTENCES = {
   "ChainHub.Finalized": (e) => say`Batch ${e.n} of ${child(e.child)} became final`,
   "ChainHub.Challenged": (e) => say`${who(e.challenger)} challenged batch ${e.n} of ${child(e.child)}`,
   "ChainHub.Slashed": (e) => say`The operator of ${child(e.child)} was slashed for batch ${e.n}`,
+  "ChainHub.Queued": (e) =>
+    field(e.entry, "kind") === "2" &&
+    say`The letter ${letter(`0x${e.raw.slice(194, 258)}`)} is entry ${count(e.index)} in the inbox of ${child(e.child)}`,
+  "Gateway.Sent": (e) => isPortal(e.sender) && say`A letter joined the outbox with a reward of ${amount(e.amount)}`,
+  "Portal.Asked": (e) =>
+    say`${who(e.requester)} asked ${link(`source/${e.source}`, "a source")} for ${dataOf(e.input)} with a budget of ${amount(e.budget)}: ${letter(e.id)}`,
+  "Portal.Relayed": (e) => say`${who(e.courier)} relayed ${letter(e.id)} from child ${e.child}`,
+  "Portal.Written": (e) => say`Portal wrote the letter of ${letter(e.id)} for ${chainName(e.target)}`,
+  "Portal.Arrived": (e) => say`A letter from child ${e.child} arrived with a reward of ${amount(e.reward)}`,
+  "Portal.Forwarded": (e) => say`Portal forwarded ${letter(e.id)} to child ${e.child}`,
+  "Portal.Closed": (e) => say`Portal ${e.expired ? "expired" : "closed"} ${letter(e.id)} at a cost of ${amount(e.cost)}`,
+  "Portal.Delivered": (e) => say`The delivery of ${letter(e.id)} ${e.success ? "succeeded" : "failed"}`,
 };
 
 /** The system contracts' fields that hold wei, and wei per fuel. */
@@ -47,6 +70,7 @@ export function valueOf({ name, type, value }, contract) {
     return type.endsWith("]") ? ["[", listOf(value, contract), "]"] : ["(", listOf(value, contract), ")"];
   if (type === "address") return who(value);
   if (!/^u?int/.test(type)) return untrusted(String(value));
+  if (contract === "Portal" && name === "amount") return count(value); // It counts tokens.
   if (contract && AMOUNTS.test(name)) return amount(value);
   return contract && PRICES.test(name) ? [hourlyPrice(value), " per core-hour"] : count(value);
 }
@@ -63,8 +87,9 @@ function typed([name, value]) {
 
 /** Describe an event from the node, or anything from `abi.js`. */
 export function inWords({ contract, name, args, values = Object.entries(args).map(typed) }) {
-  const sentence = SENTENCES[`${contract}.${name}`];
-  if (sentence) return sentence(args ?? Object.fromEntries(values.map((each) => [each.name, each.value])));
+  const fields = args ?? Object.fromEntries(values.map((each) => [each.name, each.value]));
+  const sentence = SENTENCES[`${contract}.${name}`]?.(fields);
+  if (sentence) return sentence;
   return [untrusted(name), "(", listOf(values, contract), ")", args && ` in ${contract}`];
 }
 

@@ -25,6 +25,7 @@ export async function loadMenu() {
     ...(server.kind === "web" && { mine: "My jobs" }),
     ...(status?.miner && (server.own || server.kind === "web") && { miner: "My miner" }),
     ...(status && OF_FULL_NODES),
+    ...((status || server.kind !== "web") && { letters: "Portal" }),
   };
   const child = server.kind === "child" && (await read("noria_child").catch(() => null));
   const childName = child && `child chain ${child.child}${server.name ? `: ${server.name}` : ""}`;

@@ -1,4 +1,4 @@
-// Finds blocks, transactions, addresses and jobs.
+// Finds blocks, transactions, addresses, jobs, sources, and Portal's requests and letters.
 
 import { NotFound, latestBlock, optional, read, required } from "./data.js";
 import { count, hex } from "./format.js";
@@ -24,8 +24,17 @@ export async function search(query) {
   if (/^[\da-f]{40}$/.test(digits)) return `address/0x${digits}`;
   if (/^[\da-f]{64}$/.test(digits)) {
     if (await read("eth_getTransactionByHash", `0x${digits}`)) return `tx/0x${digits}`;
-    return `block/${(await findBlock(`0x${digits}`)).hash}`;
+    try {
+      return `block/${(await findBlock(`0x${digits}`)).hash}`;
+    } catch (error) {
+      for (const kind of ["source", "letter"]) {
+        if (await optional(`noria_${kind}`, `0x${digits}`)) return `${kind}/0x${digits}`;
+      }
+      throw error;
+    }
   }
+  const [, request] = /^request\s*#?(\d{1,15})$/.exec(text) ?? [];
+  if (request) return `letter/0x${BigInt(request).toString(16).padStart(64, "0")}`;
   const [, kind = "block", number] = /^(job|block)?\s*#?(\d{1,15})$/.exec(text) ?? [];
   if (!number) throw new NotFound("Enter a block's number, a whole hash or address, or a job such as “job 12”.");
   await (kind === "job" ? findJob : findBlock)(number);

@@ -1,6 +1,7 @@
 // The building blocks of the views. A tone is "good", "warn", "bad" or "".
 
 import { announce } from "./announce.js";
+import { read } from "./data.js";
 import { element } from "./dom.js";
 import { count, duration, localTime, magnitude, nor, printable, short } from "./format.js";
 
@@ -17,7 +18,12 @@ export const section = (title, ...content) => element("section", { key: title },
 export const link = (path, ...content) => element("a", { href: `#/${path}` }, content);
 export const blockLink = (number) => link(`block/${Number(number)}`, count(number));
 export const jobLink = (number) => link(`job/${number}`, `job ${number}`);
-export const addressLink = (address) => link(`address/${address}`, code(short(address.toLowerCase())));
+export const isPortal = (address) => address.toLowerCase() === "0x4e6f726961000000000000000000000000000010";
+export const addressLink = (address) =>
+  link(`address/${address}`, isPortal(address) ? "Portal" : code(short(address.toLowerCase())));
+export const chainName = (number) => (Number(number) ? `child ${number}` : "the main chain");
+/** The id of a request on the main chain is its number in the oracle. */
+export const letterLink = (id) => link(`letter/${id}`, BigInt(id) >> 128n ? code(short(id)) : `request ${BigInt(id)}`);
 export const joined = (items) => items.map((item, index) => [index > 0 && ", ", item]);
 
 const exact = (title, text) => element("span", { title }, text);
@@ -47,6 +53,13 @@ export function copyable(text) {
   }
   const label = `Copy ${printable(text)}`;
   return [code(text), " ", element("button", { type: "button", "aria-label": label, action }, "Copy")];
+}
+
+/** Name the displayed chain's node in a command, or it would act on the user's default network. */
+export async function command(text) {
+  const { kind, node } = await read("noria_server");
+  const url = new URL(kind === "web" ? node : location.origin + location.pathname);
+  return copyable(`${text} --node '${url.href.replaceAll("'", "%27")}'`);
 }
 
 /** A page's answer in one sentence, with its reasons. */

@@ -61,7 +61,9 @@ const transactions = (pager) => async (owner) => {
 
 async function roles(owner) {
   const found = await optional("noria_account", owner);
-  if (!found) return null;
+  const contract = (await optional("noria_abi", owner.toLowerCase()))?.contract;
+  const system = contract && note("This is the system contract ", untrusted(contract), ".");
+  if (!found) return system;
   const columns = [
     ["Block", (event) => blockLink(event.block)],
     ["Event", inWords, "prose"],
@@ -69,7 +71,7 @@ async function roles(owner) {
   const history = (title, events) =>
     listing(title, events, { key: (event) => `${event.block} ${event.logIndex}`, columns });
   return [
-    found.contract && note("This is the system contract ", untrusted(found.contract), "."),
+    system,
     found.feed && note("This is ", link(`feed/${owner}`, "a feed of the oracle"), "."),
     found.miner && section("Miner", minerFacts(found.miner)),
     found.enclave && section("Enclave", await enclaveFacts(found.enclave)),

@@ -8,7 +8,7 @@ import {
   amount,
   badge,
   blockLink,
-  copyable,
+  command,
   facts,
   figures,
   link,
@@ -18,6 +18,7 @@ import {
   section,
   time,
 } from "../widgets.js";
+import { inbox } from "./portal.js";
 
 export function children() {
   return { title: "Child chains", parts: [list(new Pager())] };
@@ -25,7 +26,7 @@ export function children() {
 
 export function child(number) {
   const subject = () => required(`Child ${number} does not exist.`, "noria_getChild", Number(number));
-  return { title: `Child chain ${number}`, subject, parts: [state, challenges, details] };
+  return { title: `Child chain ${number}`, subject, parts: [state, challenges, inbox, details] };
 }
 
 const operator = (found) => (found.operator ? addressLink(found.operator) : badge("halted", "bad"));
@@ -56,16 +57,11 @@ const list = (pager) => async () => {
   );
 };
 
-/** Name the displayed chain's node, or the command would act on the user's default network. */
-async function command(verb, found) {
-  const { kind, node } = await read("noria_server");
-  const url = new URL(kind === "web" ? node : location.origin + location.pathname);
-  return copyable(`noria child ${verb} ${Number(found.child)} --node '${url.href.replaceAll("'", "%27")}'`);
-}
+const commandFor = (verb, found) => command(`noria child ${verb} ${Number(found.child)}`);
 
 async function headline(found) {
   if (!found.operator)
-    return notice("bad", ["This child has no operator. Take your money out: ", await command("leave", found)]);
+    return notice("bad", ["This child has no operator. Take your money out: ", await commandFor("leave", found)]);
   if (found.openChallenges === null) return notice("warn", "This node lacks the history to list open challenges.");
   if (found.challenges.some((each) => each.overdue))
     return notice("bad", "The operator has not answered a challenge in time, and can lose its bond.");
@@ -110,7 +106,7 @@ async function details(found) {
       ["Chain id", found.chainId],
       ["Created in block", blockLink(found.createdBlock)],
       ["Last committed block", count(found.lastBlock)],
-      ["Check its blocks", await command("status", found)],
+      ["Check its blocks", await commandFor("status", found)],
     ),
     note("This page does not execute the child's blocks, so it cannot tell whether they are true."),
   );

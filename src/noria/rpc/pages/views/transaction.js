@@ -69,6 +69,7 @@ async function finality({ blockNumber }) {
 
 async function details([sent, receipt]) {
   const account = (address) => link(`address/${address}`, code(address));
+  const name = sent.to && (await optional("noria_abi", sent.to.toLowerCase()))?.contract;
   const [block, final] = receipt
     ? await Promise.all([read("eth_getBlockByHash", receipt.blockHash, false), finality(receipt)])
     : [];
@@ -80,7 +81,7 @@ async function details([sent, receipt]) {
       receipt && ["Block", blockLink(receipt.blockNumber)],
       receipt && ["Finality", final],
       ["From", account(sent.from)],
-      sent.to && ["To", account(sent.to)],
+      sent.to && ["To", [account(sent.to), name && ` (${name})`]],
       receipt?.contractAddress && ["New contract", account(receipt.contractAddress)],
       ["Value", `${decimal(sent.value, 18)} NOR`],
       receipt && ["Fee", feeOf(receipt)],

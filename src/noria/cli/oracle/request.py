@@ -1,0 +1,151 @@
+"""``noria oracle request``: says where a request or a letter is, and why it waits."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from typing import Annotated, Final
+
+import typer
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.portal.events import decode_event
+from noria.bindings.portal.letters import MAIN
+from noria.childchain.client.errors import OperatorFailed
+from noria.childchain.client.names import KnownChild, find_child, known_children
+from noria.childchain.client.payments import reach_operator
+from noria.childchain.genesis import child_chain_id
+from noria.cli.oracle.descriptions import table
+from noria.cli.oracle.session import run_on_node
+from noria.cli.shared.child_options import ParentOption
+from noria.cli.shared.errors import BadArgument, CommandError
+from noria.cli.shared.help import examples
+from noria.cli.shared.node_access import JsonOption
+from noria.cli.shared.output import show, warn
+from noria.client.providers.rpc_access import RpcAccess
+from noria.oracle.client.requests import quote
+from noria.portal.status import Status, chain_name
+from noria.portal.tracking import locate
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.hexes import format_data
+from noria.primitives.times import format_time
+from noria.primitives.types import Hash32
+
+EXAMPLES: Final = examples("noria oracle request 812", "noria oracle request 0x5c50… --chain farm")
+IDS_MAX: Final = 20
+"""So many requests and letters of one transaction are shown."""
+
+
+def request(
+    subject: Annotated[
+        str, typer.Argument(help="The id that Portal returned, or a transaction's hash.", metavar="ID")
+    ],
+    chain: Annotated[
+        str | None,
+        typer.Option(
+            "--chain",
+            "--child",
+            help="The child that sent it or gets it: its number, or its name on this machine.",
+            metavar="CHILD",
+            show_default="the children that this machine knows",
+        ),
+    ] = None,
+    node: ParentOption = None,
+    json_output: JsonOption = False,
+) -> None:
+    """Say where a request, a message or a token transfer is, and why it waits."""
+    if not re.fullmatch("[0-9]{1,38}|0[xX][0-9a-fA-F]{64}", text := subject.strip()):
+        raise BadArgument("give a request's number, or an id or a transaction's hash as 0x and 64 digits")
+    key = Hash32(int(text, 10 if text.isdigit() else 16).to_bytes(32))
+    for status in run_on_node(node, lambda main: _search(main, key, chain)):
+        show(json_output, table(_rows(status)), **status.fields())
+
+
+async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[Status]:
+    """Search the main chain and the named child, then the known children that can know more."""
+    chains: dict[int, ChainAccess] = {MAIN: main}
+    unread = {child.number: child for child in known_children(main.genesis_root) if child.url}
+
+    async def add(child: KnownChild) -> bool:
+        unread.pop(child.number, None)
+        try:
+            operator = reach_operator(child, child_chain_id(main.chain_id, child.number))
+            chains[child.number] = await stack.enter_async_context(operator)
+        except OperatorFailed as error:
+            warn(str(error))
+        return child.number in chains
+
+    async with AsyncExitStack() as stack:
+        if reference is not None:
+            await add(find_child(main.genesis_root, reference))
+        try:
+            found = await _locate_all(key, chains)
+            named = {number for each in found for number in (each.home, each.chain)}
+            wanted = [each for each in unread.values() if each.number in named or not (found or reference)]
+            if sum([await add(child) for child in wanted]):
+                found = await _locate_all(key, chains)
+        except ChainAccessError as error:  # `reach_operator` would blame the operator.
+            raise CommandError(str(error)) from None
+    if not found:
+        number = int.from_bytes(key)
+        remedy = (
+            "check it, name its child with --chain, or name an archive node with --node"
+            if number >> 128
+            else f"`noria oracle explain {number}` knows the oracle's other requests"
+        )
+        raise CommandError(f"Portal has no trace of it on {' or '.join(map(chain_name, chains))}: {remedy}")
+    return found
+
+
+async def _locate_all(key: Hash32, chains: dict[int, ChainAccess]) -> list[Status]:
+    ids = [key]
+    for number, access in chains.items():
+        if (sent := await access.result(key)) is not None:
+            ids = [log.topics[1] for log in sent.logs if hasattr(decode_event(log), "id")]
+            if not ids:
+                outcome = "has no request or letter" if sent.ok else "reverted, and so sent nothing"
+                raise CommandError(f"this transaction on {chain_name(number)} {outcome}")
+            break
+    if len(ids := list(dict.fromkeys(ids))) > IDS_MAX:
+        warn(f"the transaction has {len(ids)} requests and letters: these are the first {IDS_MAX}")
+    return [status for each in ids[:IDS_MAX] if (status := await locate(each, chains))]
+
+
+def _rows(status: Status) -> Iterator[tuple[str, str]]:
+    request, letter = status.request, status.letter
+    yield status.kind, format_data(status.id)
+    if request:
+        yield "from", f"{checksum_address(request.requester)} on {chain_name(status.home or MAIN)}"
+        yield "source", format_data(request.source)
+        yield "input", _data(request.input)
+        yield "budget", exact_amount(request.budget)
+    if letter and (answer := letter.answer):
+        yield ("error", quote(answer.error)) if answer.error else ("answer", _data(answer.answer))
+    elif letter:
+        yield "from", f"{checksum_address(letter.sender)} on {chain_name(letter.source)}"
+        yield "to", f"{checksum_address(letter.recipient)} on {chain_name(letter.target)}"
+        if tokens := letter.tokens:
+            yield "amount", f"{tokens.amount:,} of the smallest unit of {checksum_address(tokens.main_token)}"
+        else:
+            yield "data", _data(letter.data)
+    if status.closed:
+        yield "cost", exact_amount(status.closed.cost)
+    if status.refund is not None:
+        yield "refund", exact_amount(status.refund)
+    for step in status.trail:
+        place = f"block {step.log.block_number:,} of {chain_name(step.chain)}"
+        yield "step", f"{step} ({place}, {format_data(step.log.transaction)})"
+    yield "done" if status.is_done else "now", status.reason
+    if status.until:
+        yield "until", f"about {format_time(status.until)}"
+    if status.expires:
+        yield "expiry", f"any account can expire it from {format_time(status.expires)}"
+    if command := status.command():
+        yield "next", command
+
+
+def _data(data: bytes) -> str:
+    text = data.decode(errors="replace")
+    return quote(data) if text.isprintable() and "\ufffd" not in text else format_data(data)
