@@ -10,19 +10,23 @@ from typing import Annotated, Final
 import typer
 
 from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal.events import decode_event
 from noria.bindings.portal.letters import MAIN
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.names import KnownChild, find_child, known_children
 from noria.childchain.client.payments import reach_operator
+from noria.childchain.client.progress import print_step
+from noria.childchain.client.session import open_replica
 from noria.childchain.genesis import child_chain_id
+from noria.childchain.operator.execution import ChildExecution
 from noria.cli.oracle.descriptions import table
 from noria.cli.oracle.session import run_on_node
 from noria.cli.shared.child_options import ParentOption
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
-from noria.cli.shared.output import show, warn
+from noria.cli.shared.output import note, show, warn
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.requests import quote
 from noria.portal.status import Status, chain_name
@@ -74,12 +78,16 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
             operator = reach_operator(child, child_chain_id(main.chain_id, child.number))
             chains[child.number] = await stack.enter_async_context(operator)
         except OperatorFailed as error:
-            warn(str(error))
+            warn(str(error).partition("; ")[0])
         return child.number in chains
 
     async with AsyncExitStack() as stack:
-        if reference is not None:
-            await add(find_child(main.genesis_root, reference))
+        if reference is not None and not await add(child := find_child(main.genesis_root, reference)):
+            note(f"reading the committed blocks of {child.label} from the main chain instead")
+            replica = await stack.enter_async_context(open_replica(main, child, print_step))
+            chains[child.number] = ExecutionAccess(
+                await stack.enter_async_context(ChildExecution(replica.engine))
+            )
         try:
             found = await _locate_all(key, chains)
             named = {number for each in found for number in (each.home, each.chain)}
