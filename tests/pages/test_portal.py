@@ -24,7 +24,7 @@ from noria.oracle.sources.document import parse_source
 from noria.primitives.addresses import create_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
-from tests.cli.command import noria, noria_dev, rpc
+from tests.cli.command import file_with, noria, noria_dev, rpc
 from tests.contracts.portal.world import creation_code
 from tests.node.networks import wait_for
 from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible, background
@@ -58,7 +58,8 @@ def request(*arguments):
 
 
 def check_the_main_chain(tab, main):
-    token, client = (create_address(USER.address, nonce) for nonce in range(2))
+    first = int(rpc(main, "eth_getTransactionCount", hexed(USER.address), "latest"), 16)
+    token, client = (create_address(USER.address, first + n) for n in range(2))
     for name in ("token", "client"):
         send(main, creation_code(name), to=b"")
     send(main, publish_call(SOURCE.terms, SOURCE.data), to=ORACLE_HUB)
@@ -103,7 +104,7 @@ def check_the_child(tab, child):
     assert "asked" in [row["Latest step"] for row in tab.table("Latest on this chain")]
     assert {"deposit", "tokens"} == {row["Kind"] for row in tab.table("Latest in the inbox")}
     tab.search(id_of(asked))
-    tab.sees("its budget of 1234 wei is below the cost of")
+    tab.sees("its budget of 0.000000000000001234 NOR is below the cost of")
     tab.sees(f"noria child deliver {id_of(asked)} --chain 1")
     assert tab.facts()["Input"] == "0x00ff"
     found = json.loads(request(hexed(asked.transaction), "--json"))
@@ -137,7 +138,8 @@ def main(tmp_path, monkeypatch):
 
 
 def test_the_pages_and_the_command_say_where_things_are(axe, tab, main, tmp_path):
-    deposit = ("child", "deposit", "farm", "5 NOR", "--to", hexed(USER.address))
+    key = file_with(tmp_path / "key", dev_accounts()[1].private_key.hex())
+    deposit = ("child", "deposit", "farm", "5 NOR", "--private-key-file", key)
     with background("child", "start", "farm", "--port", "0", "--json", environment={}) as operator:
         child = json.loads(operator.stdout.readline())["url"].rstrip("/")
         assert noria(*deposit).returncode == 0
