@@ -89,6 +89,7 @@ class Scene:
                 "feeds",
                 "children",
                 "child/1",
+                "letters",
                 "enclaves",
                 "miner",
                 "mine",

@@ -1,7 +1,6 @@
 """Portal's pages and `noria oracle request`, on a development chain and on its child."""
 
 import asyncio
-import base64
 import json
 import time
 from dataclasses import replace
@@ -153,9 +152,6 @@ def test_the_pages_and_the_command_say_where_things_are(axe, tab, main, tmp_path
             f"{main}/#/source/{hexed(SOURCE.name)}",
         ):
             assert_accessible(tab, url, axe)
-            (tmp_path / f"{len(url)}{url[-2:]}.png").write_bytes(
-                base64.b64decode(tab.send("Page.captureScreenshot")["data"])
-            )  # SHOT
         # The operator commits an entry at once, and the request with it.
         latest = rpc(child, "noria_child")["latest"]
         assert noria(*deposit).returncode == 0

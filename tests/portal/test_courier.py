@@ -40,7 +40,7 @@ def costly(fee):
 @pytest.mark.parametrize("gas", [0, GAS])
 async def test_the_least_budget_gets_an_answer_and_repays_the_courier(farm, child, gas):
     wealth, tips = await child.wealth(), await child.access.balance(OPERATOR.address)
-    asked = await child.ask(await request_cost(farm.access, 1, RAIN.name, gas), gas=gas)
+    asked = await child.ask(await request_cost(farm.access, RAIN.name, gas), gas=gas)
     await farm.until(asked.id, "done" if gas else "callback_failed")
     assert [b"wet" in log.data for log in await child.callbacks()] == [True] * bool(gas)
     assert await child.wealth() > wealth

@@ -109,7 +109,7 @@ def test_it_says_why_no_courier_relays_a_request(world, child):
     ]:
         status = track(child.request(client, source, budget=budget).id, world, child)
         assert (status.stage, status.is_covered) == (stage, False)
-    cost = asyncio.run(request_cost(Reader(world), 1, world.source, GAS))
+    cost = asyncio.run(request_cost(Reader(world), world.source, GAS))
     assert status.reason == f"its budget of {exact_amount(1234)} is below the cost of {exact_amount(cost)}"
 
     asked = child.request(client, world.source, budget=cost)
@@ -234,3 +234,16 @@ def test_a_search_stops_at_the_nodes_history_but_not_at_an_error(world):
     assert [log.block_number for log in found] == [head - 1, head]
     with pytest.raises(ChainAccessError, match="too long"):
         asyncio.run(scan(Reader(world, span=0), PORTAL, [], 0))
+
+
+@pytest.mark.long
+def test_a_long_inbox_holds_up_requests(world, child):
+    client = child.install("client")
+    answered, waiting = (child.request(client, world.source) for _ in range(2))
+    world.reply(world.relay(child, answered).hub_id)
+    world.flood(100)
+    while track(waiting.id, world, child).stage == Stage.NOT_RELAYED:
+        world.flood(100)
+    status = track(waiting.id, world, child)
+    assert (status.stage, status.is_covered) == (Stage.INBOX_LONG, False)
+    assert "more than the reward" in track(answered.id, world, child).reason

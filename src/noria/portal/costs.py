@@ -6,7 +6,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forward_reward
-from noria.bindings.portal.letters import MAIN, TEXT_BYTES_MAX, Letter, LetterKind
+from noria.bindings.portal.letters import MAIN, Letter, LetterKind
 from noria.childchain.hub import views as hub
 from noria.childchain.hub.prices import force_fee
 from noria.childchain.rules import LETTER_ROOM
@@ -19,7 +19,6 @@ CARRYING_GAS: Final = 250_000
 """Claims a letter and delivers it, without its bytes and its callback."""
 TOKEN_GAS: Final = 100_000
 _GAS_PER_BYTE: Final = 40
-_ANSWER_BYTES: Final = TEXT_BYTES_MAX + 15 * 32
 _GWEI: Final = 10**9
 
 
@@ -29,13 +28,11 @@ async def entry_price(main: ChainAccess, child: int, size: int, base_fee: int) -
     return await hub.read_price(main, child, room, base_fee) or force_fee(room, base_fee)
 
 
-async def request_cost(main: ChainAccess, child: int, source: Hash32, callback_gas: int) -> Wei:
+async def request_cost(main: ChainAccess, source: Hash32, callback_gas: int) -> Wei:
     """Return the least budget that repays the courier of a child's request. The source must be published."""
     base_fee = (await main.head()).base_fee
-    entry = await entry_price(main, child, _ANSWER_BYTES, base_fee)
-    surcharge = max(entry - force_fee(LETTER_ROOM + _ANSWER_BYTES, base_fee), 0)
     price = await read_price(main, source, FULFILMENT_GAS, base_fee)
-    return Wei(price + courier_allowance(callback_gas, base_fee) + surcharge)
+    return Wei(price + courier_allowance(callback_gas, base_fee))
 
 
 async def relay_value(main: ChainAccess, source: Hash32) -> Wei:

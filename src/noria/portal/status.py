@@ -21,6 +21,7 @@ class Stage(StrEnum):
     UNKNOWN_SOURCE = auto()
     FEE_TOO_HIGH = auto()
     BUDGET_TOO_LOW = auto()
+    INBOX_LONG = auto()
     NO_PANEL = auto()
     NO_OPERATOR = auto()
     NOT_RELAYED = auto()
@@ -173,7 +174,7 @@ class Status:
             "to": sent and sent.target,
             "sender": sender and checksum_address(sender),
             "recipient": sent and checksum_address(sent.recipient),
-            "gas": request.callback_gas if request else letter and letter.gas,
+            "gas": request.callback_gas if request else None if tokens else letter and letter.gas,
             "source": request and format_data(request.source),
             "input": request and format_data(request.input),
             "hubId": self.hub_id,

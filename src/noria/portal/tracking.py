@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccess
 from noria.bindings.portal import views
-from noria.bindings.portal.calls import EXPIRY_SECONDS, deliver_call
+from noria.bindings.portal.calls import EXPIRY_SECONDS, deliver_call, forward_reward
 from noria.bindings.portal.events import Arrived, Asked, Closed, Delivered, Forwarded, Relayed, Written
-from noria.bindings.portal.letters import MAIN, Letter, LetterKind
+from noria.bindings.portal.letters import MAIN, TEXT_BYTES_MAX, Letter, LetterKind
 from noria.bindings.portal.views import LetterState
 from noria.childchain.hub import views as hub
 from noria.childchain.hub.periods import window_end
@@ -146,7 +146,7 @@ class _Search:
         if not await oracle.read_valid_panels(self._main):
             return self._at(Stage.NO_PANEL, "the main chain has no valid panel, so nobody can relay it")
         self._note(value=await costs.relay_value(self._main, asked.source))
-        cost = await costs.request_cost(self._main, child, asked.source, asked.callback_gas)
+        cost = await costs.request_cost(self._main, asked.source, asked.callback_gas)
         if source.terms.fee > costs.SOURCE_FEE_MAX:
             fee, most = map(exact_amount, (source.terms.fee, costs.SOURCE_FEE_MAX))
             reason = f"the source's fee of {fee} is above the {most} that a courier advances"
@@ -154,6 +154,12 @@ class _Search:
         if asked.budget < cost:
             reason = f"its budget of {exact_amount(asked.budget)} is below the cost of {exact_amount(cost)}"
             return self._at(Stage.BUDGET_TOO_LOW, reason, Action.RELAY, is_covered=False)
+        # No budget repays a surcharge.
+        base_fee = (await self._main.head()).base_fee
+        price = await costs.entry_price(self._main, child, TEXT_BYTES_MAX, base_fee)
+        if price > forward_reward(base_fee):
+            reason = f"the inbox of child {child} is long, and charges {exact_amount(price)} for the answer"
+            return self._at(Stage.INBOX_LONG, reason, Action.RELAY, is_covered=False)
         if (state := await hub.read_child(self._main, child)) is None or state.operator is None:
             return self._at(Stage.NO_OPERATOR, f"child {child} has no operator to relay it", Action.RELAY)
         return self._at(Stage.NOT_RELAYED, "no courier has relayed it to the main chain yet", Action.RELAY)
@@ -211,6 +217,8 @@ class _Search:
             value = 2 * await costs.entry_price(self._main, letter.target, size, base_fee)
             place = "it is answered" if letter.answer else "it is on the main chain"
             reason = f"{place}, but nobody has forwarded it to child {letter.target} yet"
+            if letter.answer and value // 2 > found.reward:
+                reason += f"; the entry costs {exact_amount(value // 2)}, which is more than the reward"
             return await self._checked(
                 letter, self._at(Stage.NOT_FORWARDED, reason, Action.FORWARD, value=value)
             )

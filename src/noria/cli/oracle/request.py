@@ -28,7 +28,9 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.output import note, show, warn
 from noria.client.providers.rpc_access import RpcAccess
-from noria.oracle.client.requests import quote
+from noria.oracle.computations.typed_values import show_data
+from noria.oracle.descriptions import published_document
+from noria.oracle.sources.document import SourceDocument
 from noria.portal.status import Status, chain_name
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
@@ -63,8 +65,13 @@ def request(
     if not re.fullmatch("[0-9]{1,38}|0[xX][0-9a-fA-F]{64}", text := subject.strip()):
         raise BadArgument("give a request's number, or an id or a transaction's hash as 0x and 64 digits")
     key = Hash32(int(text, 10 if text.isdigit() else 16).to_bytes(32))
-    for status in run_on_node(node, lambda main: _search(main, key, chain)):
-        show(json_output, table(_rows(status)), **status.fields())
+
+    async def report(main: RpcAccess) -> None:
+        for status in await _search(main, key, chain):
+            source = await published_document(main, status.request.source) if status.request else None
+            show(json_output, table(_rows(status, source)), **status.fields())
+
+    run_on_node(node, report)
 
 
 async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[Status]:
@@ -121,23 +128,29 @@ async def _locate_all(key: Hash32, chains: dict[int, ChainAccess]) -> list[Statu
     return [status for each in ids[:IDS_MAX] if (status := await locate(each, chains))]
 
 
-def _rows(status: Status) -> Iterator[tuple[str, str]]:
+def _rows(status: Status, source: SourceDocument | None) -> Iterator[tuple[str, str]]:
     request, letter = status.request, status.letter
+    run = source.computation if source else None
     yield status.kind, format_data(status.id)
     if request:
         yield "from", f"{checksum_address(request.requester)} on {chain_name(status.home or MAIN)}"
         yield "source", format_data(request.source)
-        yield "input", _data(request.input)
+        yield "input", show_data(request.input, run.inputs if run else ())
         yield "budget", exact_amount(request.budget)
     if letter and (answer := letter.answer):
-        yield ("error", quote(answer.error)) if answer.error else ("answer", _data(answer.answer))
+        if answer.error:
+            yield "error", show_data(answer.error)
+        elif source and source.returns == "number":
+            yield "answer", source.show(int.from_bytes(answer.answer, signed=True))
+        else:
+            yield "answer", show_data(answer.answer, [run.output] if run else ())
     elif letter:
         yield "from", f"{checksum_address(letter.sender)} on {chain_name(letter.source)}"
         yield "to", f"{checksum_address(letter.recipient)} on {chain_name(letter.target)}"
         if tokens := letter.tokens:
             yield "amount", f"{tokens.amount:,} of the smallest unit of {checksum_address(tokens.main_token)}"
         else:
-            yield "data", _data(letter.data)
+            yield "data", show_data(letter.data)
     if status.closed:
         yield "cost", exact_amount(status.closed.cost)
     if status.refund is not None:
@@ -152,8 +165,3 @@ def _rows(status: Status) -> Iterator[tuple[str, str]]:
         yield "expiry", f"any account can expire it from {format_time(status.expires)}"
     if command := status.command():
         yield "next", command
-
-
-def _data(data: bytes) -> str:
-    text = data.decode(errors="replace")
-    return quote(data) if text.isprintable() and "\ufffd" not in text else format_data(data)

@@ -81,7 +81,9 @@ def _value(field: Field, value: Any) -> Any:
         case "address":
             return checksum_address(value)
         case "string":
-            return value[:VALUE_BYTES_MAX].decode(errors="replace")
+            # A computation's input is binary.
+            if b"\0" not in value and "\ufffd" not in value.decode(errors="replace"):
+                return value[:VALUE_BYTES_MAX].decode(errors="replace")
         case "bool":
             return value
     return format_data(value[:VALUE_BYTES_MAX]) if isinstance(value, bytes) else str(value)

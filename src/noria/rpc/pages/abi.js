@@ -113,7 +113,8 @@ function reader(digits) {
     if (field.type === "tuple") return sequence(field.components, cursor);
     if (!isDynamic(field)) return scalar(field.type, take(cursor));
     const content = take(cursor, 2 * number(cursor));
-    return field.type === "bytes" ? `0x${content}` : new TextDecoder().decode(bytesOf(content));
+    const text = field.type === "string" && new TextDecoder().decode(bytesOf(content));
+    return text === false || /[\0\ufffd]/.test(text) ? `0x${content}` : text; // A string can be binary.
   }
 
   return sequence;
