@@ -104,7 +104,7 @@ def check_the_child(tab, child):
     assert {"deposit", "tokens"} == {row["Kind"] for row in tab.table("Latest in the inbox")}
     tab.search(id_of(asked))
     tab.sees("its budget of 0.000000000000001234 NOR is below the cost of")
-    tab.sees(f"noria child deliver {id_of(asked)} --chain 1")
+    tab.sees(f"noria child deliver {id_of(asked)} --child 1")
     assert tab.facts()["Input"] == "0x00ff"
     found = json.loads(request(hexed(asked.transaction), "--json"))
     assert (found["id"], found["stage"], found["covered"]) == (id_of(asked), "budget_too_low", False)
@@ -118,7 +118,7 @@ def check_bad_input(main):
         (["77"], "noria oracle explain 77"),
         (["0x" + "ab" * 32], "no trace of it on the main chain or child 1"),
         ([payment], "this transaction on the main chain has no request or letter"),
-        (["1", "--chain", "barn"], "knows no child named barn"),
+        (["1", "--child", "barn"], "knows no child named barn"),
     ]:
         outcome = noria("oracle", "request", *arguments)
         assert (outcome.returncode != 0, words in outcome.stderr) == (True, True), outcome

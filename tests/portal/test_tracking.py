@@ -60,7 +60,7 @@ def test_a_childs_request_passes_every_stage(world, child):
         assert place(asked.id, *chains) == (Stage.IN_INBOX, None, 1)
     child.behave(client, REVERT)
     assert place(asked.id, world, child) == (Stage.ARRIVED, Action.DELIVER, 1)
-    assert track(asked.id, world).command() == f"noria oracle request 0x{asked.id.hex()} --chain 1"
+    assert track(asked.id, world).command() == f"noria oracle request 0x{asked.id.hex()} --child 1"
     child.deliver(status.letter)
     assert place(asked.id, world, child) == (Stage.CALLBACK_FAILED, Action.RETRY, 1)
     child.behave(client)

@@ -147,10 +147,10 @@ class Status:
         """Return the command that moves things on, or that says more."""
         number = self.chain or self.home or (self.letter.target if self.letter else MAIN)
         if self.stage == Stage.OUT_OF_SIGHT and self.chain:
-            return f"noria oracle request {format_data(self.id)} --chain {self.chain}"
+            return f"noria oracle request {format_data(self.id)} --child {self.chain}"
         if self.action is None and self.stage != Stage.NO_OPERATOR and not self.can_expire:
             return f"noria oracle explain {self.hub_id}" if self.stage == Stage.WITH_PANEL else None
-        return f"noria child deliver {format_data(self.id)}" + (f" --chain {number}" if number else "")
+        return f"noria child deliver {format_data(self.id)}" + (f" --child {number}" if number else "")
 
     def fields(self) -> dict[str, Any]:
         """Return the status as JSON. What is unknown or does not apply is None."""

@@ -39,7 +39,7 @@ from noria.primitives.hexes import format_data
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
-EXAMPLES: Final = examples("noria oracle request 812", "noria oracle request 0x5c50… --chain farm")
+EXAMPLES: Final = examples("noria oracle request 812", "noria oracle request 0x5c50… --child farm")
 IDS_MAX: Final = 20
 """So many requests and letters of one transaction are shown."""
 
@@ -51,8 +51,8 @@ def request(
     chain: Annotated[
         str | None,
         typer.Option(
-            "--chain",
             "--child",
+            "--chain",
             help="The child that sent it or gets it: its number, or its name on this machine.",
             metavar="CHILD",
             show_default="the children that this machine knows",
@@ -106,7 +106,7 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
     if not found:
         number = int.from_bytes(key)
         remedy = (
-            "check it, name its child with --chain, or name an archive node with --node"
+            "check it, name its child with --child, or name an archive node with --node"
             if number >> 128
             else f"`noria oracle explain {number}` knows the oracle's other requests"
         )
