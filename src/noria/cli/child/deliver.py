@@ -25,7 +25,7 @@ from noria.portal.tracking import locate
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
-EXAMPLES = examples("noria child deliver 0x… --chain farm", "noria child deliver 0x… --chain farm --force")
+EXAMPLES = examples("noria child deliver 0x… --child farm", "noria child deliver 0x… --child farm --force")
 
 
 @with_groups
@@ -36,7 +36,13 @@ def deliver(
     ],
     chain: Annotated[
         str | None,
-        typer.Option(help="The child that it concerns.", metavar="CHILD", show_default="found by the id"),
+        typer.Option(
+            "--child",
+            "--chain",
+            help="The child that it concerns.",
+            metavar="CHILD",
+            show_default="found by the id",
+        ),
     ] = None,
     gas: Annotated[
         int | None,
@@ -65,7 +71,7 @@ def deliver(
 
     def finish(status: Status) -> None:
         following = (
-            status.chain and not status.is_done and f"noria child deliver {text} --chain {status.chain}"
+            status.chain and not status.is_done and f"noria child deliver {text} --child {status.chain}"
         )
         remedy = "" if status.is_done else f"; continue with `{following or status.command()}`"
         show(json_output, f"{status.kind} {format_data(id)}: {status.reason}{remedy}", **status.fields())
@@ -76,7 +82,7 @@ def deliver(
             if (status := await locate(id, {MAIN: access})) is None:
                 if len(known := known_children(access.genesis_root)) == 1:
                     return known[0].number
-                raise CommandError("the main chain does not know this id: name its child with --chain")
+                raise CommandError("the main chain does not know this id: name its child with --child")
             if child := status.chain or status.home:
                 return child
             finish(await delivery.deliver_on_main(access, key, status, print_step, gas))
