@@ -9,7 +9,9 @@ from noria.bindings.portal.letters import Letter
 from noria.childchain.hub import calls
 from noria.childchain.hub.limits import RATE_MIN
 from noria.childchain.operator import sequencer
+from noria.childchain.operator.policy import Policy
 from noria.client.providers.rpc_access import RpcAccess
+from noria.execution.spec.hub_parameters import GROUP_HUB, LOCAL_HUB, MAIN_HUB
 from noria.execution.system_contracts import MEMBERS, PORTAL
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
@@ -68,6 +70,11 @@ async def test_a_letter_waits_for_ten_blocks_and_takes_only_earlier_deposits_alo
         await farm.parent.mine(20)
         await farm.commit(node)
         assert (balance(node, CAROL), node.chain.head.parent_beacon_block_root) == (0, block.hash)
+
+
+def test_only_a_local_network_needs_fewer_confirmations():
+    hubs = (MAIN_HUB, GROUP_HUB, LOCAL_HUB)
+    assert [Policy.of(hub.force_seconds).confirmations for hub in hubs] == [10, 10, 4]
 
 
 async def test_an_operator_can_let_letters_wait_for_finality(farm):

@@ -63,7 +63,9 @@ class Policy:
                 f"cannot commit every {commit_seconds:g} s, because this main chain refuses blocks older "
                 f"than {lag_seconds} s: choose 0 to {longest:g} s"
             )
-        return cls(commit_seconds, max(min(PAUSE_SECONDS, longest), 1.5 * commit_seconds), price)
+        pause_seconds = max(min(PAUSE_SECONDS, longest), 1.5 * commit_seconds)
+        # On a local network, ten blocks take half of `force_seconds`, after which every entry is taken.
+        return cls(commit_seconds, pause_seconds, price, min(CONFIRMATIONS, force_seconds // 10))
 
     def is_due(self, blocks: Sequence[Announced], now: int) -> bool:
         """Return whether the first of these uncommitted blocks should be committed now."""

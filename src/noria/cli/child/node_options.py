@@ -83,7 +83,7 @@ class Terms:
         typer.Option(
             help="Main-chain blocks to wait before the child takes an answer, message or token, or `final`.",
             metavar="BLOCKS",
-            show_default="10",
+            show_default="10, or 4 on a local network",
         ),
     ] = None
     courier: Annotated[bool, typer.Option(help="Carry the child's requests, messages and tokens.")] = True
