@@ -167,9 +167,12 @@ async def test_a_forced_withdrawal_needs_no_money_on_the_child(alice):
 @pytest.mark.slow
 async def test_a_withdrawal_that_the_operator_drops_is_forced_and_runs_once(alice):
     address, child = await deploy(alice), alice.shop
-    await child.fund(alice.address, NOR)
     await bring(alice, address, "10")
     child.rpc, child.turn = OperatorRpc(child), None
+    with pytest.raises(ChildError, match="deposit some money, or add --force"):
+        await tokens.withdraw(alice, address, "4", FRIEND)
+    await child.fund(alice.address, NOR)
+    await child.serve()
     child.rpc.next_nonce = alice.holdings.next_nonce()
     await child.replica.sync()
     async with ChildExecution(child.replica.engine) as chain:

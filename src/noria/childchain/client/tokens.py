@@ -84,7 +84,7 @@ class Transfer:
 
     def command(self, child: str | int) -> str:
         """Quote the command that completes it."""
-        return f"`noria child deliver 0x{self.id.hex()} --chain {child}`"
+        return f"`noria child deliver 0x{self.id.hex()} --child {child}`"
 
     def __str__(self) -> str:
         return self.token.format(self.amount)

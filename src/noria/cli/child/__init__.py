@@ -10,13 +10,15 @@ COMMANDS: Final = {
     "list": Lazy("child.status:list_children", "List the children."),
     "status": Lazy("child.status:status", "Check a child and show your money on it."),
     "add": Lazy("child.status:add", "Remember a name and a URL for a child that runs on another machine."),
-    "deposit": Lazy("child.money:deposit", "Move money from the main chain to a child."),
+    "deposit": Lazy("child.money:deposit", "Move money or tokens from the main chain to a child."),
     "withdraw": Lazy(
-        "child.money:withdraw", "Move money from a child to the main chain, or to another child."
+        "child.money:withdraw",
+        "Move money or tokens from a child to the main chain, or money to another child.",
     ),
     "claim": Lazy("child.money:claim", "Have the main chain pay out withdrawals that are final."),
     "leave": Lazy(
-        "child.money:leave", "Move all of an account's money to the main chain, whatever the operator does."
+        "child.money:leave",
+        "Move all of an account's money and tokens to the main chain, whatever the operator does.",
     ),
     "force": Lazy("child.force:force", "Run a payment or a contract call that the operator ignores."),
     "deliver": Lazy(

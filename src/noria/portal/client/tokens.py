@@ -114,7 +114,15 @@ async def withdraw(
     local, units, reward = held.local[token], token.parse(amount), 1
     balance, known, place = held.balances.get(token, 0), list(held.transfers), "in committed blocks"
     if not forced and session.history.operator is not None:
+        data = Tokens(token.address, units).encode()
+        letter = Letter(LetterKind.TOKENS, session.child.number, MAIN, ZERO_HASH, account, to, 0, data)
+        reward = 2 * await letter_cost(session.access, letter)  # The base fee can rise during the window.
         async with reach_operator(session.child, replica.engine.chain_id) as operator:
+            if await operator.balance(account) <= reward:
+                raise ChildError(
+                    f"the delivery costs {exact_amount(reward)} on the child, which the account lacks: "
+                    "deposit some money, or add --force"
+                )
             balance, place = await _view(operator, local, "balanceOf", account) or 0, "on the child"
             first, last = replica.safe.number + 1, (await operator.head()).number
             if first <= last and not again:
@@ -122,9 +130,6 @@ async def withdraw(
                     [PORTAL], [[topic_of(Written)], None, None, [ZERO_HASH]], first, last
                 )
                 known += _transfers(logs, token, account)
-        data = Tokens(token.address, units).encode()
-        letter = Letter(LetterKind.TOKENS, session.child.number, MAIN, ZERO_HASH, account, to, 0, data)
-        reward = 2 * await letter_cost(session.access, letter)  # The base fee can rise during the window.
     if not again:
         _refuse_repeat(
             session, (each for each in known if (each.target, each.amount) == (MAIN, units)), token, to
