@@ -146,11 +146,6 @@ class World(Chain, oracle.World):
         child.commit()
         return child
 
-    def keep_panel(self) -> None:
-        """Draw a new panel if the last one has ended, for example during a batch's window."""
-        if not self.read(oracle_views.read_valid_panels):
-            self.next_panel()
-
     def relay(self, child, asked, key=COURIER, value=NOR):
         """Return `Relayed`."""
         return self.transact(key, calls.relay_call(child.number, asked), value)[0]
