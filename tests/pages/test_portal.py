@@ -99,6 +99,7 @@ def check_the_main_chain(tab, main):
 
 def check_the_child(tab, child):
     asked = send(child, calls.ask_call(SOURCE.name, b"\x00\xff", 200_000, USER.address), 1234)
+    wait_for("the entry", lambda: "tokens" in [each["kind"] for each in rpc(child, "noria_inbox", 1)], 60)
     tab.open(f"{child}/#/letters")
     assert "asked" in [row["Latest step"] for row in tab.table("Latest on this chain")]
     assert {"deposit", "tokens"} == {row["Kind"] for row in tab.table("Latest in the inbox")}

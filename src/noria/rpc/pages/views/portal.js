@@ -1,6 +1,6 @@
 // Portal's requests, messages and token transfers: where each is, and why it waits.
 
-import { read, required } from "../data.js";
+import { optional, read, required } from "../data.js";
 import { element } from "../dom.js";
 import { count, short } from "../format.js";
 import { dataOf, untrusted } from "../text.js";
@@ -69,7 +69,9 @@ async function ownInbox() {
 export async function inbox({ child }) {
   const content = (entry) =>
     entry.id ? letterLink(entry.id) : entry.to ? [amount(entry.valueWei), " for ", addressLink(entry.to)] : null;
-  return listing("Latest in the inbox", await read("noria_inbox", child), {
+  const entries = await optional("noria_inbox", child);
+  if (!entries) return null;
+  return listing("Latest in the inbox", entries, {
     key: (entry) => entry.index,
     empty: "No recent entries.",
     columns: [
