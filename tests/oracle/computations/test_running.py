@@ -44,6 +44,7 @@ async def test_a_typed_function_answers_and_explains_its_errors(tmp_path, sandbo
     ("body", "reason"),
     [
         ("return 'text'", BAD_RESULT),
+        ("return range(10**30)", BAD_RESULT),
         ("return bytes(1025)", BAD_RESULT),
         ("return bytes(10**6)", BAD_RESULT),
         ("raise SystemExit(0)", FUNCTION_FAILED),

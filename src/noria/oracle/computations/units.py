@@ -124,6 +124,6 @@ def _returned(output: bytes) -> tuple[bytes | str, str]:
         match values.decode(body) if head == OUTPUT_MAGIC + b"V" else None:
             case bytes(answer):
                 return answer, ""
-            case "input" | "result" as part, str(detail):
+            case tuple(("input" | "result" as part, str(detail))):  # A huge range has no length.
                 return BAD_ARGUMENTS if part == "input" else BAD_RESULT, detail
     return BAD_RESULT, "a function without annotations must return bytes"
