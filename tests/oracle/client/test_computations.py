@@ -13,6 +13,7 @@ from noria.oracle.client.errors import OracleError
 from noria.oracle.hub.calls import answer_call
 from noria.oracle.hub.views import read_price
 from noria.oracle.observation import text_value
+from noria.portal.costs import request_cost
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.runtime import python_runtime
 from tests.oracle.chain import oracle_chain
@@ -60,7 +61,8 @@ async def test_publish_prints_one_name_and_a_budget_and_refuses_code_that_cannot
     found = json.loads(await world.succeed("publish", price, "--json"))
     assert found["source"] == f"0x{name.hex()}"
     least = await read_price(world.access, name, 383_174, (await world.access.head()).base_fee)
-    assert least < int(found["budget"]["main"]) < int(found["budget"]["child"]) - 1_600_000 * 10**9
+    assert least < int(found["budget"]["main"])
+    assert 2 <= int(found["budget"]["child"]) / await request_cost(world.access, name, 200_000) <= 2.2
     assert "on a child" in (await world.run("publish", world.source()[0])).stderr
     (world.folder / "damage.py").write_text("import ctypes\n" + PRICE)
     assert_one_line_error(await world.run("publish", price), 1, "line 1", "ctypes")
