@@ -48,6 +48,11 @@ def page_source(title="Rain", **fields):
 RAIN = page_source()
 
 
+def wasting(gas):
+    """Return the call after which the test token spends so much gas on its next transfer, in BLAKE2."""
+    return call_data("set(uint256,address,bytes)", 0, (9).to_bytes(20), gas.to_bytes(4) + bytes(209))
+
+
 class Chain:
     """What Alice does on either chain."""
 

@@ -1,9 +1,12 @@
 """The operator's courier, with the real contracts and the real node."""
 
+from dataclasses import replace
+
 import pytest
 from structlog.testing import capture_logs
 
 from noria.bindings.portal import calls
+from noria.bindings.portal.views import read_local_token
 from noria.childchain.hub.calls import deposit_call
 from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import letter_cost, request_cost
@@ -12,7 +15,7 @@ from noria.portal.courier.account import CourierAccount
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.contracts.portal.world import BURN, REVERT
-from tests.portal.farm import ALICE, BUDGET, GAS, OPERATOR, RAIN, STRANGER, open_farm, page_source
+from tests.portal.farm import ALICE, BUDGET, GAS, OPERATOR, RAIN, STRANGER, open_farm, page_source, wasting
 
 pytestmark = pytest.mark.slow
 
@@ -113,13 +116,13 @@ async def test_it_waits_while_no_budget_repays_the_surcharge(farm, child, monkey
 
     stranded = await child.ask(1)
     await farm.round()
-    monkeypatch.setattr(service, "entry_price", surcharged)
+    monkeypatch.setattr("noria.portal.costs.entry_price", surcharged)
     await farm.send(calls.relay_call(1, stranded), NOR, key=STRANGER)
     rich = await child.ask(5 * NOR)
     await farm.rounds()
     assert [(await farm.status(each.id)).stage for each in (stranded, rich)] == [
         "not_forwarded",
-        "not_relayed",
+        "inbox_long",
     ]
     monkeypatch.undo()
     await farm.until(stranded.id)
@@ -236,6 +239,47 @@ async def test_tokens_go_down_and_up(farm, child):
     [up] = await child.send(calls.send_token_call(0, local, *fields), BUDGET)
     await farm.pass_window()
     assert await farm.until(up.id) < 8
+
+
+async def send_up(farm, child, waste):
+    """Return a function that withdraws a wasteful token with the least reward."""
+    token = await farm.install("token")
+    [down] = await farm.send(calls.send_token_call(1, token, ALICE.address, 9), BUDGET)
+    await farm.until(down.id)
+    await farm.send(wasting(waste), to=token)
+    call = calls.send_token_call(0, await read_local_token(child.access, token), STRANGER.address, 1)
+
+    async def withdraw():
+        [up] = await child.send(call, await letter_cost(farm.access, replace(down.letter, target=0)))
+        await farm.pass_window()
+        await farm.rounds()
+        return (await farm.status(up.id)).stage
+
+    return withdraw
+
+
+async def test_the_least_reward_repays_the_most_wasteful_token(farm, child, monkeypatch):
+    async def recorded(*call, **options):
+        results.append(await send_call(*call, **options))
+
+    withdraw, wealth = await send_up(farm, child, 300_000), await child.wealth()
+    results, send_call = [], child.account.main.send_call
+    monkeypatch.setattr(child.account.main, "send_call", recorded)
+    assert await withdraw() == "done"
+    # Gas is almost free on this chain, but the reward must also suffice at 1 gwei.
+    reward = await child.wealth() - wealth + sum(each.fee for each in results)
+    assert reward > sum(each.gas_used for each in results) * 10**9
+
+
+async def test_a_token_that_passes_the_trial_and_burns_all_gas_does_so_once(farm, child, monkeypatch):
+    async def modest(sender, *call):
+        return 200_000 if call[0] == PORTAL else await estimate(sender, *call)
+
+    withdraw, estimate = await send_up(farm, child, 1_000_000), farm.access.estimate_gas
+    monkeypatch.setattr(farm.access, "estimate_gas", modest)
+    before = await sent(farm, child)
+    assert [await withdraw(), await withdraw()] == ["arrived", "not_claimed"]
+    assert await sent(farm, child) == before + 2
 
 
 async def test_earnings_return_to_the_main_chain_and_tips_to_the_courier(farm, child):

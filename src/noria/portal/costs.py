@@ -17,7 +17,8 @@ SOURCE_FEE_MAX: Final = Wei(NOR // 100)
 """The courier of an operator relays no request whose source's author charges more."""
 CARRYING_GAS: Final = 250_000
 """Claims a letter and delivers it, without its bytes and its callback."""
-TOKEN_GAS: Final = 100_000
+TOKEN_GAS: Final = 350_000
+"""With `CARRYING_GAS`, it covers the claim and all gas that a courier gives a token."""
 _GAS_PER_BYTE: Final = 40
 _GWEI: Final = 10**9
 

@@ -12,7 +12,7 @@ import structlog
 from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds
 from noria.bindings.portal.calls import EXPIRY_SECONDS, courier_allowance, forward_reward
 from noria.bindings.portal.events import Asked, Forwarded, Relayed, Written, decode_event, topic_of
-from noria.bindings.portal.letters import MAIN, TEXT_BYTES_MAX
+from noria.bindings.portal.letters import MAIN
 from noria.bindings.sending import TransactionReverted
 from noria.bindings.transactions import with_margin
 from noria.childchain.hub.calls import claim_call
@@ -20,7 +20,7 @@ from noria.childchain.hub.events import child_topic
 from noria.childchain.node.service import ChildNode
 from noria.childchain.operator.committer import INCLUSION_SECONDS
 from noria.execution.system_contracts import CHAIN_HUB, PORTAL
-from noria.portal.costs import entry_price
+from noria.portal import costs
 from noria.portal.courier.account import CourierAccount
 from noria.portal.courier.agenda import Agenda, Item, Lane
 from noria.portal.courier.watching import Watch
@@ -30,7 +30,7 @@ from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
 from noria.primitives.background import stop_tasks
 from noria.primitives.times import DAY_SECONDS
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32
 
 STEP_SECONDS: Final = 0.1
 WORKERS: Final = 16
@@ -43,6 +43,8 @@ LAST_RELAY_SECONDS: Final = EXPIRY_SECONDS - 6 * 3_600
 """The answer to an older request could lose against ``expire``, which repays no courier."""
 RESERVE_FORWARDS: Final = 50
 """Relays leave the money for so many other steps, including the claim of the earnings."""
+BURNT_GAS: Final = 200_000
+"""Neither a lost race nor an honest token's refusal costs as much."""
 WARNING_SECONDS: Final = 600
 
 _log = structlog.get_logger(__name__)
@@ -68,6 +70,7 @@ class Courier:
         self._chores: dict[str, asyncio.Task[None]] = {}
         self._chores_at = self._warned_at = -math.inf
         self._ahead_seconds, self._relaying_wei = 0.0, 0
+        self._burning_tokens: set[Address] = set()
 
     async def run(self) -> NoReturn:
         """Work until cancelled."""
@@ -157,9 +160,12 @@ class Courier:
                     lane = item.lane
         except CallReverted:
             pass  # Another courier was faster, or a token refuses. Nothing was sent.
-        except TransactionReverted:
+        except TransactionReverted as error:
             # A token that passes the trial and then fails must not cost gas twice.
-            is_over = status is not None and (status.action, status.chain) == (Action.DELIVER, MAIN)
+            if status is not None and (status.action, status.chain) == (Action.DELIVER, MAIN):
+                is_over, tokens = True, status.letter and status.letter.tokens
+                if tokens and error.result.gas_used > BURNT_GAS:
+                    self._burning_tokens.add(tokens.main_token)
             raise
         finally:
             now = self._now()
@@ -178,13 +184,13 @@ class Courier:
         if not status.is_covered or status.stage in (Stage.OUT_OF_SIGHT, Stage.NO_PANEL):
             return False
         if status.action is Action.RELAY and request is not None:
-            age = max(head.timestamp, self._node.chain.head.timestamp) - request.time
-            price = await entry_price(self._main, self._child, TEXT_BYTES_MAX, head.base_fee)
-            return age <= LAST_RELAY_SECONDS and price <= forward_reward(head.base_fee)
+            return max(head.timestamp, self._node.chain.head.timestamp) - request.time <= LAST_RELAY_SECONDS
+        if letter is not None and letter.target == MAIN and (tokens := letter.tokens):
+            return tokens.main_token not in self._burning_tokens
         if status.action is Action.FORWARD and letter is not None and (answer := letter.answer):
             is_own = answer.courier == self.address and request is not None
             repaid = min(answer.cost, request.budget) if request and is_own else 0
-            price = await entry_price(self._main, self._child, len(letter.encode()), head.base_fee)
+            price = await costs.entry_price(self._main, self._child, len(letter.encode()), head.base_fee)
             return price <= max(status.reward + repaid, forward_reward(head.base_fee))
         return True
 
