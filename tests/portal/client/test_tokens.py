@@ -24,6 +24,7 @@ from tests.childchain.client.conftest import own_data_folder, shop  # noqa: F401
 from tests.childchain.client.shop import FRIEND, OperatorRpc, User
 from tests.conftest import REPOSITORY
 from tests.contracts.compiler import compiled
+from tests.portal.farm import wasting
 
 DOLLAR = Token(b"\x11" * 20, "FUSD", 6)
 SUPPLY = 10**12
@@ -248,3 +249,29 @@ async def test_leave_withdraws_the_rest_if_the_operator_uses_up_its_nonce(alice)
     child.turn = spoil
     departure, [arrived], staying = await leave(alice)
     assert (departure.problems, arrived.amount, staying) == ((), 9 * 10**6, [])
+
+
+@pytest.mark.slow
+async def test_a_wasteful_token_gets_only_the_gas_that_the_user_names(alice):
+    stranger = await alice.shop.user(2)
+    gift = await deploy(stranger, quirky=True)
+    await tokens.deposit(stranger, gift, "1", alice.address)
+    await stranger.call_main("wasting gas", gift, wasting(1_000_000))
+    departure, arrived, _ = await leave(alice)
+    assert (arrived, "--gas" in departure.problems[0]) == ([], True)
+    [stuck] = (await held(alice)).transfers
+    await deliver(alice, stuck.id, forced=True, gas=1_500_000)
+    assert await on_main(alice, gift) == 10**18
+
+
+@pytest.mark.slow
+async def test_leave_pays_only_for_the_largest_transfers_of_strangers(alice, monkeypatch):
+    monkeypatch.setattr("noria.portal.client.leaving.UNCHOSEN_MAX", 1)
+    stranger = await alice.shop.user(2)
+    dollar = await deploy(stranger)
+    await bring(stranger, dollar, "10")
+    for amount in ("0.000001", "5"):
+        await tokens.withdraw(stranger, dollar, amount, alice.address, forced=True)
+    departure, arrived, staying = await leave(alice, [dollar])
+    assert ([each.amount for each in arrived], [amount for _, amount in staying]) == ([5 * 10**6], [1])
+    assert departure.problems

@@ -46,7 +46,9 @@ def deliver(
     ] = None,
     gas: Annotated[
         int | None,
-        typer.Option(min=21_000, max=2**24, help="Gas for repeating a callback.", show_default="estimated"),
+        typer.Option(
+            min=21_000, max=2**24, help="Gas for a token, or to repeat a callback.", show_default="estimated"
+        ),
     ] = None,
     force: Annotated[
         bool, typer.Option("--force", help="Do not rely on the operator or its courier.")

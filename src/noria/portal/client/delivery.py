@@ -62,7 +62,7 @@ async def deliver(
     Parameters
     ----------
     gas
-        The gas limit for repeating a callback. The default is an estimate.
+        The gas limit for repeating a callback, or for a token on the main chain. The default is an estimate.
     forced
         Never contact the operator, and do not wait for its courier.
     wait
@@ -268,13 +268,19 @@ async def _call_main(
 
 async def _gas(access: ChainAccess, sender: Address, status: Status, child: int, chosen: int | None) -> int:
     """Try a step and return its gas limit. A repetition reverts unless the callback succeeds."""
-    if chosen is not None and status.action is Action.RETRY:
+    is_token = status.kind == "tokens"
+    if chosen is not None and (status.action is Action.RETRY or is_token):
         return chosen
     data, value, least = portal_call(status, child)
     try:
-        return max(with_margin(await access.estimate_gas(sender, PORTAL, data, value), data), least)
+        needed = await access.estimate_gas(sender, PORTAL, data, value)
     except CallReverted as error:
         raise ChildError(
             f"{_DOING[status.action or Action.DELIVER]} fails: {error.reason}. Nothing is lost: run the "
             "command again when the cause is gone"
         ) from None
+    if is_token and needed > least:  # Anybody can send the user a token that burns gas.
+        raise ChildError(
+            f"the token needs unusually much gas: to pay for it, run `{status.command()} --gas {needed}`"
+        )
+    return max(with_margin(needed, data), least)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from heapq import nlargest
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from noria.bindings.access import CallReverted
@@ -23,7 +25,7 @@ from noria.portal.client.tokens import SEND_TOKEN_GAS, provide_gas_money
 from noria.primitives.types import Address
 
 UNCHOSEN_MAX: Final = 20
-"""Balances and transfers that leave unasked. Each costs fees, and anybody can send worthless tokens."""
+"""Balances and transfers that leave unasked. Each costs fees, and anybody can send worthless ones."""
 
 
 class Left(NamedTuple):
@@ -42,8 +44,18 @@ async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
         await session.replica.sync()
         return await read_tokens(session.replica, account)
 
-    def is_wanted(token: Token) -> bool:
-        return token.address in wanted
+    async def under_way(target: int) -> list[Transfer]:
+        """Return the account's own transfers, and the largest that others have sent it."""
+        found = [
+            each
+            for each in (await read()).transfers
+            if each.target == target and each.token.address in wanted and each.id not in failed
+            if target == MAIN or each.recipient == account
+        ]
+        gifts = nlargest(
+            UNCHOSEN_MAX, (each for each in found if each.sender != account), attrgetter("amount")
+        )
+        return [each for each in found if each.sender == account] + gifts
 
     async def complete(transfer: Transfer) -> bool:
         try:
@@ -63,16 +75,10 @@ async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
     # The operator can run a transaction that it held back, and so change a balance or use up a nonce.
     for _ in range(leaving.TRIES_MAX if wanted else 0):
         await await_inbox(session)
-        for each in (await read()).transfers:
-            if (
-                each.target != MAIN
-                and each.recipient == account
-                and is_wanted(each.token)
-                and each.id not in failed
-            ):
-                await complete(each)
+        for each in await under_way(session.child.number):
+            await complete(each)
         held = await read()
-        if not (due := [each for each in held.balances if is_wanted(each)]):
+        if not (due := [each for each in held.balances if each.address in wanted]):
             break
         await provide_gas_money(session)
         for token in due:
@@ -82,7 +88,7 @@ async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
             call = send_token_call(MAIN, held.local[token], account, held.balances[token])
             await enqueue(session, sign_forced(session, PORTAL, 1, call, SEND_TOKEN_GAS))
             await session.replica.sync()
-    leaves = [each for each in (await read()).transfers if each.target == MAIN and is_wanted(each.token)]
+    leaves = await under_way(MAIN)
     departure = await leaving.leave(session)
     arrived = [each for each in leaves if await complete(each)]
     if (staying := (await read()).staying) and not problems:
