@@ -12,6 +12,7 @@ MockPortal constant MOCK_PORTAL = MockPortal(address(PORTAL));
 ///     require(MOCK_PORTAL.answer(MOCK_PORTAL.lastId(), abi.encode(int256(21))));
 ///
 /// It has the real limits, but other ids, token addresses and gas costs. It accepts every source and every child.
+/// Set `isolate = true` in foundry.toml. A test is otherwise one transaction, in which a callback needs far too little gas.
 contract MockPortal is IPortal {
     enum Kind { None, Ask, Send, SendToken }
 
@@ -113,7 +114,7 @@ contract MockPortal is IPortal {
     function receiveToken(address mainToken, address to, uint256 amount) external {
         address token = localToken(mainToken);
         if (thisChain == 0) return move(token, abi.encodeCall(MockPortalToken.transfer, (to, amount)));
-        if (!isMinted[token]) new MockPortalToken{salt: bytes32(uint256(uint160(mainToken)))}();
+        if (!isMinted[token]) new MockPortalToken{salt: bytes32(uint256(uint160(mainToken)))}().describe(mainToken);
         isMinted[token] = true;
         MockPortalToken(token).mint(to, amount);
     }
@@ -250,17 +251,27 @@ contract MockPortal is IPortal {
     }
 }
 
-/// A token of the main chain on the child that the mock plays. Its name and decimals are fixed.
+/// A token of the main chain on the child that the mock plays. It has the defaults if that token has no code.
 contract MockPortalToken {
-    string public constant name = "Unknown token";
-    string public constant symbol = "UNKNOWN";
-    uint8 public constant decimals = 18;
+    string public name = "Unknown token";
+    string public symbol = "UNKNOWN";
+    uint8 public decimals = 18;
     uint256 public totalSupply;
     mapping(address owner => uint256) public balanceOf;
     mapping(address owner => mapping(address spender => uint256)) public allowance;
 
     event Transfer(address indexed from, address indexed to, uint256 amount);
     event Approval(address indexed owner, address indexed spender, uint256 amount);
+
+    function describe(address mainToken) external {
+        require(msg.sender == address(PORTAL), "only Portal describes");
+        (bool ok, bytes memory output) = mainToken.staticcall(abi.encodeWithSignature("name()"));
+        if (ok && output.length > 64) name = abi.decode(output, (string));
+        (ok, output) = mainToken.staticcall(abi.encodeWithSignature("symbol()"));
+        if (ok && output.length > 64) symbol = abi.decode(output, (string));
+        (ok, output) = mainToken.staticcall(abi.encodeWithSignature("decimals()"));
+        if (ok && output.length >= 32 && uint256(bytes32(output)) <= 255) decimals = abi.decode(output, (uint8));
+    }
 
     function mint(address to, uint256 amount) external {
         require(msg.sender == address(PORTAL), "only Portal mints");
@@ -292,6 +303,7 @@ contract MockPortalToken {
     }
 
     function move(address from, address to, uint256 amount) private returns (bool) {
+        require(to != address(0) && to != address(PORTAL), "PortalToken: the recipient is zero or Portal; use sendToken");
         balanceOf[from] -= amount;
         balanceOf[to] += amount;
         emit Transfer(from, to, amount);

@@ -125,8 +125,19 @@ def insurer(project):
 
 def test_the_insurer_and_the_mock_under_forge(project, insurer):
     inside = replace(project, folder=insurer, path=f"{Path(sys.executable).parent}{os.pathsep}{project.path}")
-    command = ("forge", "test", "--ffi", "--offline", "--use", str(project.folder / "solc.cjs"))
-    assert "11 tests passed, 0 failed" in inside.run(*command, NORIA_CACHE=str(cache_folder()))
+    solc = ("--offline", "--use", str(project.folder / "solc.cjs"))
+    report = inside.run("forge", "test", "--ffi", *solc, NORIA_CACHE=str(cache_folder()))
+    assert "12 tests passed, 0 failed" in report
+    for name in ("Insurer", "Dollar"):
+        inspect = ("forge", "inspect", *solc, f"{name}.sol:{name}")
+        code, abi = ((insurer / f"{name}.{suffix}").read_text() for suffix in ("hex", "abi"))
+        assert inside.run(*inspect, "bytecode").strip() == code.strip()
+        built = json.loads(inside.run(*inspect, "abi", "--json"))
+        assert entries(built) == entries(json.loads(abi))
+
+
+def entries(abi):
+    return sorted(json.dumps(each, sort_keys=True) for each in abi)
 
 
 def test_the_insurer_with_viem_on_the_stand_in(project, insurer, tmp_path):

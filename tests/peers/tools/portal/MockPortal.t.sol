@@ -11,6 +11,20 @@ interface Cheats {
     function expectRevert(bytes calldata reason) external;
 }
 
+/// Its callback costs more than 5,000 gas in a transaction of its own, and less than 2,000 in that of the request.
+contract Counter {
+    uint256 steps;
+
+    function ask(uint256 gas) external payable returns (bytes32) {
+        steps++;
+        return PORTAL.ask{value: msg.value}("rain", "", gas, msg.sender);
+    }
+
+    function handleOracleFulfillment(bytes32, bytes calldata, bytes calldata) external {
+        steps++;
+    }
+}
+
 /// Its callbacks need more than 40,000 gas. It accepts money only if told to, and that needs more than 2,300.
 contract MockPortalTest {
     Cheats constant vm = Cheats(address(uint160(uint256(keccak256("hevm cheat code")))));
@@ -60,6 +74,12 @@ contract MockPortalTest {
         require(got == keccak256(abi.encode(id, "wet", "")));
         vm.expectRevert("MockPortal: no such failed callback");
         MOCK_PORTAL.retry(id);
+    }
+
+    function testACallbackPaysForStorageAsALaterTransaction() external {
+        Counter counter = new Counter();
+        require(!MOCK_PORTAL.answer(counter.ask{value: 3}(4_000), ""));
+        require(MOCK_PORTAL.answer(counter.ask{value: 3}(8_000), ""));
     }
 
     function testMessagesRespectTheirGasAndNeedARecipient() external {
@@ -127,6 +147,12 @@ contract MockPortalTest {
         MOCK_PORTAL.receiveToken(dollar, address(this), 5);
         PORTAL.sendToken{value: 1}(0, address(local), PAYEE, 2);
         require(local.balanceOf(address(this)) == 7 && local.totalSupply() == 7);
+        require(local.decimals() == 6 && bytes32(bytes(local.symbol())) == "FUSD");
+        require(bytes32(bytes(local.name())) == "Farm dollar");
+        MOCK_PORTAL.receiveToken(PAYEE, address(this), 1);
+        require(MockPortalToken(PORTAL.localToken(PAYEE)).decimals() == 18);
+        vm.expectRevert("PortalToken: the recipient is zero or Portal; use sendToken");
+        local.transfer(address(PORTAL), 1);
         vm.expectRevert("Portal: the token did not come from the main chain");
         PORTAL.sendToken{value: 1}(0, dollar, PAYEE, 2);
         vm.expectRevert("Portal: tokens leave a child only for the main chain");
