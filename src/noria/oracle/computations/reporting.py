@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from typing import Final
+from weakref import WeakValueDictionary
 
 from noria.oracle.observer import Reading, observe_computation
 from noria.oracle.observer_sandbox import CannotObserve, Declined, FunctionSandbox, runtime_name
@@ -26,7 +27,7 @@ class Computations:
         self, sandbox: FunctionSandbox, pinned: Sequence[bytes], listed: Sequence[ProgramId]
     ) -> None:
         self._sandbox, self._served, self._listed = sandbox, {*pinned, *listed}, listed
-        self._turn = asyncio.Lock()
+        self._turn, self._source_turns = asyncio.Lock(), WeakValueDictionary[bytes, asyncio.Lock]()
         self._runs: dict[tuple[bytes, bytes], tuple[float, asyncio.Task[Reading | CannotObserve]]] = {}
 
     async def observe(self, source: SourceDocument, data: bytes) -> Reading:
@@ -72,8 +73,10 @@ class Computations:
             del self._runs[oldest]
 
     async def _run(self, source: SourceDocument, data: bytes) -> Reading | CannotObserve:
+        # Sources take turns, because a request's price ignores the time that its module takes to compile.
+        source_turn = self._source_turns.setdefault(source.name, asyncio.Lock())
         try:
-            async with asyncio.timeout(KEEP_SECONDS), self._turn:
+            async with asyncio.timeout(KEEP_SECONDS), source_turn, self._turn:
                 return await observe_computation(source, data, self._sandbox)
         except TimeoutError:
             return Declined("other computations took all the time")
