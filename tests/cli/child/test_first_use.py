@@ -20,6 +20,7 @@ from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.node.storage.data_dir import save_spec
+from noria.portal.courier.account import courier_key
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
@@ -140,9 +141,10 @@ def test_a_user_gets_all_money_out_after_the_operator_is_killed(
 def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     steps, wallet = [], Wallet(PrivateKey(dev_keys[5].private_key))
     with (
-        ChildChain.start("shop") as owner,
+        ChildChain.start("shop", courier_money="2 NOR") as owner,
         ChildChain.connect(owner.url, wallet=wallet, progress=steps.append) as shop,
     ):
+        assert NOR < balance(parent, checksum_address(courier_key(owner._session.key, 1).address)) < 2 * NOR
         shop.deposit("5 NOR")
         shop.wallet.send(owner.wallet.address, "1 NOR")
         assert NOR < owner.wallet.balance() < 1.01 * NOR  # The operator also gets the tip.
@@ -161,7 +163,7 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     with pytest.raises(UnknownChild, match="not a child"):
         ChildChain.connect(parent)
     with pytest.raises(OperatorFailed, match=r"did not start: .*bond"):
-        ChildChain.start("till", bond=1)
+        ChildChain.start("till", bond=1, courier_money=None)
 
 
 @pytest.mark.usefixtures("no_node")

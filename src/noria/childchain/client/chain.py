@@ -91,6 +91,7 @@ class ChildChain:
         wallet: Wallet | None = None,
         bond: Amount | None = None,
         rate: int | None = None,
+        courier_money: Amount | None = "10 NOR",
         port: int = 0,
         progress: Report | None = print_step,
     ) -> Self:
@@ -98,10 +99,12 @@ class ChildChain:
 
         The wallet pays the `bond`, by default the least that the hub accepts. It stays in the hub until
         ``noria child retire``. `rate` fixes the gas per second of a new child for good: 2 million, the
-        default, to 20 million. `port` 0 is any free port. See `connect` for the other parameters.
+        default, to 20 million. On a child with `Portal`, the wallet gives the courier `courier_money` once,
+        and None runs no courier. `port` 0 is any free port. See `connect` for the other parameters.
         """
         options = ["--port", str(port), *([] if bond is None else ["--bond", f"{_wei(bond)} wei"])]
         options += [] if rate is None else ["--rate", str(rate)]
+        options += ["--no-courier" if courier_money is None else f"--courier-money={_wei(courier_money)} wei"]
 
         async def locate(
             stack: AsyncExitStack, access: RpcAccess, key: PrivateKey, report: Report
