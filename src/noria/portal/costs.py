@@ -1,17 +1,17 @@
-"""What a courier spends on a request or a letter, at the main chain's present prices."""
+"""What a request or a letter costs, at the main chain's present prices."""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forward_reward
+from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forward_reward, hub_callback_gas
 from noria.bindings.portal.letters import MAIN, Letter, LetterKind
 from noria.childchain.hub import views as hub
 from noria.childchain.hub.prices import force_fee
 from noria.childchain.rules import LETTER_ROOM
 from noria.oracle.hub.views import read_price
-from noria.primitives.types import NOR, Hash32, Wei
+from noria.primitives.types import GWEI, NOR, Hash32, Wei
 
 SOURCE_FEE_MAX: Final = Wei(NOR // 100)
 """The courier of an operator relays no request whose source's author charges more."""
@@ -20,7 +20,13 @@ CARRYING_GAS: Final = 250_000
 TOKEN_GAS: Final = 350_000
 """With `CARRYING_GAS`, it covers the claim and all gas that a courier gives a token."""
 _GAS_PER_BYTE: Final = 40
-_GWEI: Final = 10**9
+
+
+class Budget(NamedTuple):
+    """Wei for one request on the main chain and on a child."""
+
+    main: int
+    child: int
 
 
 async def entry_price(main: ChainAccess, child: int, size: int, base_fee: int) -> Wei:
@@ -36,6 +42,12 @@ async def request_cost(main: ChainAccess, source: Hash32, callback_gas: int) -> 
     return Wei(price + courier_allowance(callback_gas, base_fee))
 
 
+async def read_budget(main: ChainAccess, source: Hash32, callback_gas: int) -> Budget:
+    """Return twice today's highest cost, because prices move. `Portal` returns what it does not use."""
+    own = await read_price(main, source, hub_callback_gas(callback_gas), (await main.head()).base_fee)
+    return Budget(_rounded_up(2 * own), _rounded_up(2 * await request_cost(main, source, callback_gas)))
+
+
 async def relay_value(main: ChainAccess, source: Hash32) -> Wei:
     """Return enough value for ``relay``, even if the base fee doubles."""
     base_fee = 2 * (await main.head()).base_fee
@@ -49,4 +61,9 @@ async def letter_cost(main: ChainAccess, letter: Letter) -> Wei:
         CARRYING_GAS + _GAS_PER_BYTE * size + (TOKEN_GAS if letter.kind == LetterKind.TOKENS else letter.gas)
     )
     entry = 0 if letter.target == MAIN else await entry_price(main, letter.target, size, base_fee)
-    return Wei(gas * max(_GWEI, base_fee) + entry)
+    return Wei(gas * max(GWEI, base_fee) + entry)
+
+
+def _rounded_up(wei: int) -> int:
+    step: int = 10 ** max(len(str(wei)) - 2, 0)
+    return -(-wei // step) * step

@@ -7,7 +7,7 @@ from eth_abi.abi import encode
 
 from noria.bindings.portal import calls, views
 from noria.bindings.portal.events import Asked, Closed, Delivered, Written
-from noria.bindings.portal.letters import EXPIRED, Answer
+from noria.bindings.portal.letters import Answer
 from noria.bindings.portal.views import LetterState, LetterStatus, OpenRequest, Relay
 from noria.execution.system_contracts import ORACLE_HUB, PORTAL
 from noria.oracle.hub import calls as oracle_calls
@@ -110,9 +110,9 @@ def test_the_main_chain_expires_only_its_own_requests(world, child):
         world.transact(STRANGER, calls.expire_call(asked.id))
     world.outwait_panel()
     assert one(world.transact(STRANGER, calls.expire_call(asked.id)), Closed).expired
-    assert world.callbacks[0][2:4] == (b"", EXPIRED)
+    assert world.callbacks[0][2:4] == (b"", b"expired")
     letter = letter_of(world.transact(STRANGER, calls.expire_call(relayed.id)))
-    assert (letter.answer.error, letter.answer.courier) == (EXPIRED, COURIER.address)
+    assert (letter.answer.error, letter.answer.courier) == (b"expired", COURIER.address)
     for id in (asked.id, relayed.id, foreign):
         with refused("no such open request"):
             world.transact(STRANGER, calls.expire_call(id))
@@ -220,7 +220,7 @@ def test_a_childs_request_expires_after_two_days_and_refuses_its_answer(world, c
             child.transact(STRANGER, data)
     child.behave(client)
     child.deliver(letter_of(events))
-    assert child.callbacks[0][2:4] == (b"", EXPIRED)
+    assert child.callbacks[0][2:4] == (b"", b"expired")
     assert child.messages() == []
 
 

@@ -7,7 +7,7 @@ from typing import Final
 from noria.bindings.portal.events import Asked
 from noria.bindings.portal.letters import Letter, LetterKind
 from noria.execution.contract import Portal
-from noria.primitives.types import Address, Hash32, Wei
+from noria.primitives.types import GWEI, Address, Hash32, Wei
 
 FULFILMENT_GAS: Final = 180_000
 """The callback gas that `Portal` orders from the hub for itself. A relayed request orders only this."""
@@ -15,7 +15,6 @@ EXPIRY_SECONDS: Final = 2 * 86_400
 """The age at which a child's request can expire."""
 _COURIER_GAS: Final = 1_400_000
 _FORWARD_GAS: Final = 1_000_000
-_GWEI: Final = 10**9
 
 
 def ask_call(source: Hash32, input: bytes, callback_gas: int, refund_to: Address) -> bytes:
@@ -71,9 +70,9 @@ def hub_callback_gas(callback_gas: int) -> int:
 
 def forward_reward(base_fee: int) -> Wei:
     """Return what ``relay`` takes besides the hub's price. Whoever forwards the answer gets it."""
-    return Wei(_FORWARD_GAS * max(_GWEI, base_fee))
+    return Wei(_FORWARD_GAS * max(GWEI, base_fee))
 
 
 def courier_allowance(callback_gas: int, base_fee: int) -> Wei:
     """Return what a child's request costs besides the part of the hub's price that does not come back."""
-    return Wei((_COURIER_GAS + callback_gas) * max(_GWEI, base_fee))
+    return Wei((_COURIER_GAS + callback_gas) * max(GWEI, base_fee))

@@ -19,8 +19,6 @@ TEXT_BYTES_MAX: Final = 1_024
 """The limit of an input, an answer and an error."""
 MESSAGE_BYTES_MAX: Final = 4_096
 CALLBACK_GAS_MAX: Final = 1_500_000
-EXPIRED: Final = b"expired"
-"""The error of a request that got no answer."""
 
 
 def _layout(types: str) -> Layout:

@@ -26,11 +26,11 @@ from noria.cli.shared.output import note, show
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import PORTAL
 from noria.oracle.client.account import OracleAccount
-from noria.oracle.client.budget import Budget, read_budget
 from noria.oracle.extract import BAD_ARGUMENTS
 from noria.oracle.observer_sandbox import SandboxUnavailable
 from noria.oracle.sources.checks import explain_error
 from noria.oracle.sources.document import SourceDocument
+from noria.portal.costs import Budget, read_budget
 from noria.primitives.amounts import exact_amount
 
 EXAMPLES = examples(

@@ -25,7 +25,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import NOR
+from noria.primitives.types import GWEI, NOR
 
 MONEY_WEI: Final = 10 * NOR
 CHILD_SHARE: Final = 10
@@ -67,7 +67,7 @@ class _Thrifty:
 
     async def tip(self) -> int:
         base_fee = (await self._access.head()).base_fee
-        return min(await self._access.tip(), max(10**9 - base_fee, base_fee // 50))
+        return min(await self._access.tip(), max(GWEI - base_fee, base_fee // 50))
 
 
 class CourierAccount:
