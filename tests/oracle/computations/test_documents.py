@@ -32,6 +32,8 @@ def test_annotations_and_imports_choose_the_adapter_and_the_runtime(tmp_path):
     assert (typed.computation.runtime, typed.terms) == ("python", SourceTerms(Kind.TEXT, 0, 0, 10**9))
     assert parse_published(typed.terms, typed.data) == typed
     assert function(tmp_path, FIT, "slope").computation.runtime == "python-science"
+    spelled = function(tmp_path, "import typing\ndef f(a: typing.List[list['int']]) -> 'bool': ...")
+    assert (spelled.computation.inputs, spelled.computation.output) == (("int256[][] a",), "bool")
     for code in ("def f(a: bytes) -> bytes: ...", "def f(a): ...\nif __name__ == '__main__':\n import torch"):
         assert function(tmp_path, code).computation.code == code.encode()
 

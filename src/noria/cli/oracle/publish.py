@@ -30,7 +30,7 @@ from noria.oracle.extract import BAD_ARGUMENTS
 from noria.oracle.observer_sandbox import SandboxUnavailable
 from noria.oracle.sources.checks import explain_error
 from noria.oracle.sources.document import SourceDocument
-from noria.portal.costs import Budget, read_budget
+from noria.portal.costs import SOURCE_FEE_MAX, Budget, read_budget
 from noria.primitives.amounts import exact_amount
 
 EXAMPLES = examples(
@@ -77,6 +77,11 @@ def publish(
             f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main "
             f"chain, {exact_amount(budget.child)} on a child; Portal returns what it does not use"
         )
+        if source.terms.fee > SOURCE_FEE_MAX:
+            note(
+                f"couriers skip a source whose fee is above {exact_amount(SOURCE_FEE_MAX)}: on a child, "
+                "each request waits for `noria child deliver`"
+            )
     budgets = budget and {"main": str(budget.main), "child": str(budget.child)}
     show(json_output, f"0x{source.name.hex()}", source=source.name, title=source.title, budget=budgets)
 

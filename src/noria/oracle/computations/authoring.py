@@ -110,13 +110,14 @@ def _signature(function: ast.FunctionDef) -> tuple[dict[str, str], str] | None:
     if "" in kinds:
         raise InvalidSource(
             f"{function.name}: annotate {[*names, 'the result'][kinds.index('')]} as int, bool, str, bytes "
-            "or a list[…] of them. Contracts have no floats: scale such a number to an int"
+            "or a list[…] of them. Scale a float to an int, and return several numbers as a list[int]"
         )
     return dict(zip(names, takes, strict=True)), returns
 
 
 def _abi_type(annotation: ast.expr | None) -> str:
     text, suffix = "" if annotation is None else ast.unparse(annotation).replace("'", ""), ""
+    text = text.replace("typing.List[", "List[")
     while text.startswith(("list[", "List[")) and text.endswith("]"):
         text, suffix = text[5:-1], suffix + "[]"
     return _TYPES[text] + suffix if text in _TYPES else ""
