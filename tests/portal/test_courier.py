@@ -7,7 +7,9 @@ from structlog.testing import capture_logs
 
 from noria.bindings.portal import calls
 from noria.bindings.portal.views import read_local_token
+from noria.childchain.client.names import KnownChild
 from noria.childchain.hub.calls import deposit_call
+from noria.cli.child.courier import dismiss
 from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import letter_cost, request_cost
 from noria.portal.courier import service
@@ -56,6 +58,18 @@ async def test_it_is_funded_once(farm, child):
     await child.kill()
     await child.start(money=50 * NOR)
     assert await child.wealth() < 10 * NOR
+
+
+async def test_a_retiring_operator_hears_of_money_that_the_courier_cannot_withdraw(
+    farm, child, tmp_path, capsys
+):
+    await farm.rounds()
+    balance = await farm.access.balance(child.account.address)
+    fee = 21_000 * (2 * (await farm.access.head()).base_fee + await farm.access.tip())
+    await child.account.main.send_call(STRANGER.address, b"", balance - 2 * fee, gas=21_000)
+    known = KnownChild(farm.access.genesis_root, child.number, "farm", None)
+    assert not await dismiss(farm.access, known, OPERATOR, tmp_path / "retired")
+    assert "1 NOR of the courier's money stays" in capsys.readouterr().err
 
 
 async def test_it_is_not_funded_with_the_gas_for_proofs(farm):

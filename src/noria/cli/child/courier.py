@@ -6,6 +6,7 @@ from pathlib import Path
 
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.unblocking_sender import parent_sender
+from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step, print_step
@@ -14,8 +15,9 @@ from noria.childchain.hub.views import has_portal
 from noria.childchain.node.service import ChildNode
 from noria.childchain.replica.chain import Replica
 from noria.execution.chain import TRANSFER_GAS
-from noria.portal.courier.account import CourierAccount, courier_key
+from noria.portal.courier.account import WITHDRAWAL_MIN_WEI, CourierAccount, courier_key
 from noria.portal.courier.service import Courier
+from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.keys import PrivateKey
 
@@ -46,10 +48,16 @@ async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey,
         gas = TRANSFER_GAS * (2 * (await access.head()).base_fee + await access.tip())
         return balance - gas if (balance := await access.balance(key.address)) > 10 * gas else 0
 
-    if not await spare():
+    if not await spare() and not await access.nonce(key.address):
         return False
-    print_step(Step("returning the courier's money"))
     async with await Replica.open(access, child.number, folder) as replica:
+        if not await spare():
+            if (left := Holdings(replica, key.address).spendable()) >= WITHDRAWAL_MIN_WEI:
+                warning = f"warning: {format_amount(left)} of the courier's money stays on the child"
+                remedy = f"send gas money to {checksum_address(key.address)}, and repeat this command"
+                print_step(Step(warning, remedy))
+            return False
+        print_step(Step("returning the courier's money"))
         for problem in (await leave(Session(replica, child, key, print_step))).problems:
             print_step(Step("warning: some of the courier's money stays on the child", problem))
     amount = await spare()
