@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Annotated, Final
 
 import typer
@@ -65,7 +66,8 @@ def deposit(
 
     async def operation(session: Session) -> None:
         if main_token is not None:
-            moved = await tokens.deposit(session, main_token, amount, to, allow_contract=yes, again=again)
+            async with nullcontext() if again else tokens.sending_alone(session, main_token):
+                moved = await tokens.deposit(session, main_token, amount, to, allow_contract=yes, again=again)
             return await _complete(session, moved, wait, json_output)
         sent = await deposits.deposit(session, wei, to, allow_contract=yes)
         block = await deposits.await_deposit(session, sent) if wait else None
@@ -115,17 +117,18 @@ def withdraw(
 
     async def operation(session: Session) -> None:
         if named is not None:
-            moved = await tokens.withdraw(
-                session,
-                named,
-                amount,
-                receiver,
-                forced=force,
-                allow_contract=yes,
-                again=again,
-                wait=wait,
-                max_fee=limit,
-            )
+            async with nullcontext() if again else tokens.sending_alone(session, named):
+                moved = await tokens.withdraw(
+                    session,
+                    named,
+                    amount,
+                    receiver,
+                    forced=force,
+                    allow_contract=yes,
+                    again=again,
+                    wait=wait,
+                    max_fee=limit,
+                )
             return await _complete(session, moved, wait, json_output, forced=force)
         target = None if to is None else find_child(session.child.parent, to)
         sent = await withdrawals.withdraw(

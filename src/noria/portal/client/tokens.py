@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from msgspec.json import decode
@@ -16,6 +17,7 @@ from noria.childchain.client.deposits import check_deposit
 from noria.childchain.client.entries import entry_price, pay_entry
 from noria.childchain.client.errors import ChildError, DepositRefused
 from noria.childchain.client.forcing import succeeded
+from noria.childchain.client.names import child_folder
 from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
@@ -37,6 +39,7 @@ from noria.execution.system_contracts import PORTAL, is_reserved
 from noria.portal.costs import letter_cost
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.types import ZERO_HASH, Address
 
 LETTER_BYTES_MAX: Final = 640
@@ -44,6 +47,21 @@ LETTER_BYTES_MAX: Final = 640
 DEFAULT_DECIMALS: Final = 18
 """What `Portal` assumes of a token that names none."""
 SEND_TOKEN_GAS: Final = SEND_GAS + 200_000
+
+
+@asynccontextmanager
+async def sending_alone(session: Session, token: Address) -> AsyncIterator[None]:
+    """Let `deposit` and `withdraw` see the transfer of a command that still runs, or was killed just now."""
+    access, account = session.access, session.key.address
+    folder = child_folder(session.child.parent, session.child.number)
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / f"{account.hex()}-{token.hex()}.lock").open("a") as lock:
+        if not try_lock(lock):
+            raise ChildError("another command is sending this token for the account: wait, or add --again")
+        if await access.nonce(account) > await access.mined_nonce(account):
+            await session.call_main("waiting for the account's earlier transactions", account, b"")
+        await session.replica.sync()
+        yield
 
 
 async def deposit(
