@@ -1,6 +1,7 @@
 """Creating a child once, taking one over, and retiring."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -58,6 +59,15 @@ async def test_an_interrupted_creation_pays_one_bond(parent, access, tmp_path, s
         await parent.transact(OWNER, b"", 1, BOB.address)
     assert [await create(access, file), await create(access, file)] == [1, 1]
     assert await views.read_count(access) == 1
+
+
+async def test_a_displaced_creation_says_why_it_waits(parent, access, tmp_path, monkeypatch):
+    file, reasons = tmp_path / "shop.json", []
+    await create_until_killed(access, file, sends=False)
+    await parent.transact(OWNER, b"", 1, BOB.address)
+    monkeypatch.setattr(access, "final_nonce", AsyncMock(side_effect=[0, 1, 1]))
+    assert await create(access, file, report=lambda wait, _: reasons.append(wait.reason)) == 1
+    assert ["took its place" in each for each in reasons[:2]] == [True, False]
 
 
 async def test_only_a_final_number_is_returned(parent, access, tmp_path, monkeypatch):

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 import msgspec
 
 from noria._core import InvalidTransaction, Transaction, decode_transaction
-from noria.bindings.access import Head, HistoryAccess, TransactionRefused, TransactionResult
+from noria.bindings.access import Head, HistoryAccess, ParentAccess, TransactionRefused, TransactionResult
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import create_call
@@ -39,7 +39,7 @@ Report = Callable[[Wait, Head], None]
 """Receives the current wait, and the head whose time its end refers to."""
 
 
-class CreationAccess(HistoryAccess, Protocol):
+class CreationAccess(ParentAccess, Protocol):
     """A view of the main chain that also reads final nonces."""
 
     async def final_nonce(self, account: Address) -> int:
@@ -147,6 +147,8 @@ async def _send(access: CreationAccess, key: PrivateKey, call: bytes, bond: int,
     except TransactionRefused:
         if await access.nonce(key.address) <= versions[0].nonce:
             raise
+    if await access.mined_nonce(key.address) > versions[0].nonce and not await creation_result(access, file):
+        return "another transaction of the account took its place; it is sent again once that one is final"
     return "the transaction waits for a main-chain block"
 
 
