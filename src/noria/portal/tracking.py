@@ -129,7 +129,7 @@ class _Search:
             head = await self._main.head()
             if waiting.can_expire(head.number + 1, head.timestamp):
                 return self._at(Stage.WITH_PANEL, "the panel has not answered in time", Action.EXPIRE)
-            end = f"any account can expire it from main-chain block {waiting.expires_block:,}"
+            end = f"any account can end it with an error from main-chain block {waiting.expires_block:,}"
             if not await oracle.read_valid_panels(self._main):
                 return self._at(Stage.NO_PANEL, f"no panel is valid; {end}")
             return self._at(Stage.WITH_PANEL, f"the panel has it; without an answer, {end}")

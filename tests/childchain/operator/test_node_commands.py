@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import threading
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -12,9 +13,15 @@ from noria.childchain.client.forcing import USUAL_ROOM
 from noria.childchain.genesis import PORTAL_GENESIS
 from noria.childchain.hub.prices import force_fee
 from noria.cli.child.node_roles import remainder
+from noria.execution.spec.forks import APPLICATIONS, FORKS_AT_GENESIS
+from noria.execution.system_contracts import PORTAL
+from noria.node.storage.data_dir import save_spec
+from tests.childchain.parent import KEYS, parent_spec
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, noria_dev, rpc
 
 pytestmark = pytest.mark.long
+
+BEFORE_APPLICATIONS = FORKS_AT_GENESIS[: FORKS_AT_GENESIS.index((APPLICATIONS, 0))]
 
 
 @pytest.fixture
@@ -51,8 +58,21 @@ def test_a_newcomer_starts_a_child_and_recovers_its_only_bond(machine, tmp_path)
         assert rpc(shop["url"], "eth_chainId") == hex(shop["chain_id"])
         assert "2,000,000 gas per second" in noria("child", "status", "shop", environment=machine).stdout
         refused(machine, 1, "has no ChainHub", "start", "till", "--parent", shop["url"])
+    unseen = noria("oracle", "request", "0x" + "ab" * 32, "--child", "shop", environment=machine)
+    assert "only once the operator commits" in unseen.stderr
     refused(machine | {"XDG_DATA_HOME": str(tmp_path / "new")}, 1, "noria child start 1", "start", "shop")
     assert "has 1099.99" in noria("child", "retire", "shop", environment=machine).stdout
+
+
+def test_a_child_before_the_fork_warns_that_it_never_gets_portal(tmp_path, capfd):
+    (folder := tmp_path / "chain").mkdir()
+    save_spec(folder, parent_spec(forks=BEFORE_APPLICATIONS, timestamp=int(time.time())))
+    (key := tmp_path / "key").write_text(KEYS[0].secret.hex())
+    with noria_dev("--quiet", "--data-dir", folder, "--accounts", "0") as dev:
+        machine = {"XDG_DATA_HOME": str(tmp_path), "XDG_STATE_HOME": str(tmp_path), "NORIA_NODE": dev.url}
+        with running(machine, "start", "shop", "--private-key-file", key) as (_, shop):
+            assert rpc(shop["url"], "eth_getCode", "0x" + PORTAL.hex(), "latest") == "0x"
+    assert "warning: the child never gets Portal" in capfd.readouterr().err
 
 
 def test_a_retired_operator_is_advised_to_leave_only_with_more_than_the_fee():

@@ -84,7 +84,11 @@ async def start(
                     await _check_nothing_to_resume(access, key.address, record.parent)
                 await _provide(access, key.address, bond, "the bond")
             epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
-            portal = await has_applications(access)
+            if not (portal := await has_applications(access)):
+                print_line(
+                    "warning: the child never gets Portal, because this chain has not activated the fork "
+                    "`applications`; if you need it, upgrade the network and then start another child"
+                )
             number = await create_child(
                 access, key, bond, record, WaitPrinter(), epoch_seconds=epoch, rate=new_rate, portal=portal
             )

@@ -78,6 +78,7 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
     """Search the main chain and the named child, then the known children that can know more."""
     chains: dict[int, ChainAccess] = {MAIN: main}
     unread = {child.number: child for child in known_children(main.genesis_root) if child.url}
+    remedy = "check it, name its child with --child, or name an archive node with --node"
 
     async def add(child: KnownChild) -> bool:
         unread.pop(child.number, None)
@@ -91,6 +92,7 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
     async with AsyncExitStack() as stack:
         if reference is not None and not await add(child := find_child(main.genesis_root, reference)):
             note(f"reading the committed blocks of {child.label} from the main chain instead")
+            remedy = "check it; if its block is not committed, it counts only once the operator commits that"
             replica = await stack.enter_async_context(open_replica(main, child, print_step))
             chains[child.number] = ExecutionAccess(
                 await stack.enter_async_context(ChildExecution(replica.engine))
@@ -105,11 +107,8 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
             raise CommandError(str(error)) from None
     if not found:
         number = int.from_bytes(key)
-        remedy = (
-            "check it, name its child with --child, or name an archive node with --node"
-            if number >> 128
-            else f"`noria oracle explain {number}` knows the oracle's other requests"
-        )
+        if not number >> 128:
+            remedy = f"`noria oracle explain {number}` knows the oracle's other requests"
         raise CommandError(f"Portal has no trace of it on {' or '.join(map(chain_name, chains))}: {remedy}")
     return found
 
@@ -162,6 +161,6 @@ def _rows(status: Status, source: SourceDocument | None) -> Iterator[tuple[str, 
     if status.until:
         yield "until", f"about {format_time(status.until)}"
     if status.expires:
-        yield "expiry", f"any account can expire it from {format_time(status.expires)}"
+        yield "expiry", f"from {format_time(status.expires)}, any account can end it for a full refund"
     if command := status.command():
         yield "next", command
