@@ -52,6 +52,7 @@ async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey,
         return False
     async with await Replica.open(access, child.number, folder) as replica:
         if not await spare():
+            await replica.sync()
             if (left := Holdings(replica, key.address).spendable()) >= WITHDRAWAL_MIN_WEI:
                 warning = f"warning: {format_amount(left)} of the courier's money stays on the child"
                 remedy = f"send gas money to {checksum_address(key.address)}, and repeat this command"
