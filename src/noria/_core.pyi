@@ -837,6 +837,15 @@ def wrap_job_key(
 ) -> bytes:
     """Encrypt a job key for one enclave, job and program. May raise `SealBroken`."""
 
+def hpke_public(secret: bytes) -> bytes:
+    """Return the X25519 public key of 32 random bytes."""
+
+def hpke_seal(public: bytes, info: bytes, text: bytes) -> bytes:
+    """Encrypt with HPKE, which adds 48 bytes. Raises `ValueError` if the public key is unusable."""
+
+def hpke_open(secret: bytes, info: bytes, sealed: bytes) -> bytes:
+    """Reverse `hpke_seal`. Raises `ValueError` if the bytes were changed, or sealed for another key or ``info``."""
+
 def seal_part(key: bytes, data: bytes, preceding: Sequence[bytes]) -> bytes:
     """Seal the part of an input that follows the sealed parts ``preceding``. Raises `ValueError` above 62 MiB."""
 

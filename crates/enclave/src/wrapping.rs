@@ -1,4 +1,4 @@
-//! Sends a job key to an enclave with HPKE (RFC 9180) in base mode.
+//! HPKE (RFC 9180) in base mode, which sends a job key to an enclave and a question to the owner of a data set.
 
 use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
@@ -37,17 +37,21 @@ impl Recipient {
 /// # Errors
 /// [`SealError::SealKey`] if the seal key is unusable.
 pub fn wrap(key: &JobKey, seal_key: &[u8], recipient: &Recipient) -> Result<WrappedKey, SealError> {
-    let public = Deserializable::from_bytes(seal_key).map_err(|_| SealError::SealKey)?;
-    let seal = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>;
-    let (encapsulated, encrypted) =
-        seal(&OpModeS::Base, &public, &recipient.info(), key.secret(), &[]).map_err(|_| SealError::SealKey)?;
-    let mut wrapped = [0; 80];
-    wrapped[..32].copy_from_slice(&encapsulated.to_bytes());
-    wrapped[32..].copy_from_slice(&encrypted);
-    Ok(wrapped)
+    Ok(seal(seal_key, &recipient.info(), key.secret())?.try_into().expect("a job key has 32 bytes"))
 }
 
-/// An enclave's private X25519 key. It is on the heap, so that moves leave no copies, and is erased when dropped.
+/// Encrypts `text` to a public key. Returns the encapsulated key (32 bytes), the encrypted text and the tag (16).
+///
+/// # Errors
+/// [`SealError::SealKey`] if the public key is unusable.
+pub fn seal(public: &[u8], info: &[u8], text: &[u8]) -> Result<Vec<u8>, SealError> {
+    let public = Deserializable::from_bytes(public).map_err(|_| SealError::SealKey)?;
+    let seal = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>;
+    let (encapsulated, encrypted) = seal(&OpModeS::Base, &public, info, text, &[]).map_err(|_| SealError::SealKey)?;
+    Ok([&encapsulated.to_bytes()[..], &encrypted].concat())
+}
+
+/// A private X25519 key. It is on the heap, so that moves leave no copies, and is erased when dropped.
 pub struct SealKey(Box<<X25519 as Kem>::PrivateKey>);
 
 impl SealKey {
@@ -55,6 +59,12 @@ impl SealKey {
     #[must_use]
     pub fn generate() -> Self {
         Self(Box::new(X25519::gen_keypair().0))
+    }
+
+    /// Takes 32 uniformly random bytes.
+    #[must_use]
+    pub fn new(secret: &[u8; 32]) -> Self {
+        Self(Box::new(Deserializable::from_bytes(secret).expect("any 32 bytes are a key")))
     }
 
     /// The public key.
@@ -66,9 +76,14 @@ impl SealKey {
     /// Reverses [`wrap`]. Returns `None` if the job key was wrapped for another seal key or recipient.
     #[must_use]
     pub fn open(&self, wrapped: &WrappedKey, recipient: &Recipient) -> Option<JobKey> {
-        let encapsulated = Deserializable::from_bytes(&wrapped[..32]).ok()?;
+        Zeroizing::new(self.unseal(&recipient.info(), wrapped)?).as_slice().try_into().ok().map(JobKey::new)
+    }
+
+    /// Reverses [`seal`]. Returns `None` if the bytes were changed, or sealed for another key or `info`.
+    #[must_use]
+    pub fn unseal(&self, info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let (encapsulated, encrypted) = sealed.split_at_checked(32)?;
         let open = hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, X25519>;
-        let secret = open(&OpModeR::Base, &self.0, &encapsulated, &recipient.info(), &wrapped[32..], &[]);
-        Zeroizing::new(secret.ok()?).as_slice().try_into().ok().map(JobKey::new)
+        open(&OpModeR::Base, &self.0, &Deserializable::from_bytes(encapsulated).ok()?, info, encrypted, &[]).ok()
     }
 }

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use noria_enclave::sealing::{self, JobKey, Stream};
-use noria_enclave::wrapping::{self, Recipient};
+use noria_enclave::wrapping::{self, Recipient, SealKey};
 use noria_enclave::{command, run};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
@@ -36,6 +37,27 @@ fn wrap_job_key<'py>(
     };
     let key = job_key(key)?;
     Ok(convert::bytes(py, py.detach(|| wrapping::wrap(&key, seal_key, &recipient)).map_err(errors::seal)?))
+}
+
+fn private_key(bytes: &[u8]) -> PyResult<SealKey> {
+    bytes.try_into().map(SealKey::new).map_err(|_| errors::length("private key", 32, bytes.len()))
+}
+
+#[pyfunction]
+fn hpke_public<'py>(py: Python<'py>, secret: &[u8]) -> Bytes<'py> {
+    Ok(convert::bytes(py, private_key(secret)?.public()))
+}
+
+#[pyfunction]
+fn hpke_seal<'py>(py: Python<'py>, public: &[u8], info: &[u8], text: &[u8]) -> Bytes<'py> {
+    let sealed = wrapping::seal(public, info, text);
+    Ok(convert::bytes(py, sealed.map_err(|_| PyValueError::new_err("the public key is not a usable X25519 key"))?))
+}
+
+#[pyfunction]
+fn hpke_open<'py>(py: Python<'py>, secret: &[u8], info: &[u8], sealed: &[u8]) -> Bytes<'py> {
+    let text = private_key(secret)?.unseal(info, sealed);
+    Ok(convert::bytes(py, text.ok_or_else(|| PyValueError::new_err("the private key does not open these bytes"))?))
 }
 
 /// Run `work`, and release the GIL only if it has enough `bytes` to be worth a thread switch.
@@ -100,6 +122,9 @@ fn enclave_main(py: Python<'_>, arguments: Vec<OsString>) -> u8 {
 
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(wrap_job_key, module)?)?;
+    module.add_function(wrap_pyfunction!(hpke_public, module)?)?;
+    module.add_function(wrap_pyfunction!(hpke_seal, module)?)?;
+    module.add_function(wrap_pyfunction!(hpke_open, module)?)?;
     module.add_function(wrap_pyfunction!(seal_part, module)?)?;
     module.add_function(wrap_pyfunction!(closing_part, module)?)?;
     module.add_function(wrap_pyfunction!(unseal, module)?)?;
