@@ -26,6 +26,7 @@ COMMANDS: Final = {
     "receipt": Lazy("job.receipt:app", "Verify miners' receipts offline.", "Compute"),
     "program": Lazy("program.commands:app", "Inspect and publish WebAssembly programs.", "Compute"),
     "runtime": Lazy("runtime:app", "Manage language runtimes, such as Python.", "Compute"),
+    "data": Lazy("data:app", "Run approved scripts on private data, or offer your own.", "Compute"),
     "model": Lazy("model.commands:app", "Serve and manage language models.", "Models"),
     "serve-model": Lazy(
         "model.serve:serve_model",
