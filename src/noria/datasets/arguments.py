@@ -1,0 +1,69 @@
+"""A script's arguments as people type them. `try`, `approve` and `ask` read a value in the same way.
+
+A value is JSON if it is valid JSON, and otherwise text. ``40``, ``40.0`` and ``"40"`` are three values.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from noria.datasets.errors import DataError
+from noria.primitives.json_limits import is_deep
+
+_PARTS: Final = re.compile(r'"(?:[^"\\]|\\.)*"|.', re.DOTALL)
+
+
+def canonical(value: object) -> str:
+    """Return a text that tells values of different types apart. Python holds 1, 1.0 and True equal."""
+    return json.dumps(value, sort_keys=True, separators=(",", ":"), allow_nan=False)
+
+
+def describe_arguments(arguments: Mapping[str, object]) -> str:
+    """Format arguments in printable ASCII, with their types visible."""
+    return " ".join(f"{json.dumps(name)[1:-1]}={canonical(value)}" for name, value in arguments.items())
+
+
+def parse_arguments(texts: Iterable[str]) -> dict[str, Any]:
+    """Read texts such as ``min_age=40``, or raise `DataError`."""
+    return {name: _value(text) for name, text in _named(texts).items()}
+
+
+def parse_choices(texts: Iterable[str]) -> dict[str, list[Any]]:
+    """Read texts such as ``min_age=18,40``. A comma in double quotes or in brackets does not separate."""
+    choices = {}
+    for name, text in _named(texts).items():
+        items, depth = [""], 0
+        for part in _PARTS.findall(text):
+            depth += (part in ("[", "{")) - (part in ("]", "}"))
+            if part == "," and not depth:
+                items.append("")
+            else:
+                items[-1] += part
+        if depth or not all(item.strip() for item in items):
+            raise DataError(f"{name} has an empty value or an unpaired bracket: write {name}=18,40,65")
+        choices[name] = list({canonical(value): value for value in map(_value, items)}.values())
+    return choices
+
+
+def _named(texts: Iterable[str]) -> dict[str, str]:
+    named: dict[str, str] = {}
+    for text in texts:
+        name, equals, value = text.partition("=")
+        if not equals or not name.isidentifier():
+            raise DataError(f"{text!r:.60} is not an argument: write it like min_age=40")
+        if name in named:
+            raise DataError(f"the argument {name} is given twice: give it once")
+        named[name] = value
+    return named
+
+
+def _value(text: str) -> Any:
+    with suppress(ValueError, RecursionError):
+        if not is_deep(text):
+            canonical(value := json.loads(text))  # Python also reads NaN and 1e999, which stay text.
+            return value
+    return text.strip()

@@ -1,0 +1,1 @@
+"""The side of a data set's owner: its rules, its private folder and the service that answers requests."""

@@ -1,0 +1,289 @@
+"""A data set's approvals, stored outcomes and access log: one SQLite file for the commands and the service.
+
+It holds tracebacks, so it is as secret as the data.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, fields
+from pathlib import Path
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from noria.datasets.arguments import canonical
+from noria.datasets.errors import DataError
+from noria.primitives.disk.databases import create_private, open_database, transaction
+from noria.primitives.hashes import blake3
+
+ANYBODY: Final = b""
+ATTEMPTS_MAX: Final = 3
+"""Machine failures after which a question is refused until its script is approved again."""
+Review: TypeAlias = Literal["waiting", "released", "withheld"]
+
+# Amounts are text, because they exceed SQLite's integers.
+_SCHEMA: Final = """
+CREATE TABLE IF NOT EXISTS approvals (id INTEGER PRIMARY KEY, script BLOB, name, source, choices, fuel, runs);
+CREATE TABLE IF NOT EXISTS grants (approval INTEGER, account BLOB, ended INTEGER DEFAULT 0);
+CREATE TABLE IF NOT EXISTS runs (approval INTEGER, key BLOB, PRIMARY KEY (approval, key));
+CREATE TABLE IF NOT EXISTS failures (key BLOB PRIMARY KEY, count INTEGER);
+CREATE TABLE IF NOT EXISTS outcomes (id INTEGER PRIMARY KEY, key BLOB UNIQUE, script BLOB, arguments,
+    result BLOB, log, fuel, enclaves, cost TEXT, review, fuel_limit);
+CREATE TABLE IF NOT EXISTS entries (request TEXT, question BLOB, asker BLOB, price TEXT, deadline, time,
+    script BLOB, arguments, state, reason, outcome, enclaves, reply BLOB, "transaction" BLOB, paid TEXT, sent,
+    raw BLOB, position INTEGER, log, PRIMARY KEY (request, question));
+CREATE INDEX IF NOT EXISTS entries_by_state ON entries (state);
+"""
+
+
+class NotAllowed(DataError):
+    """No approval covers a question. The message is meant for the researcher."""
+
+
+@dataclass(frozen=True, slots=True)
+class Approval:
+    """Lets `accounts` run a script with the listed values. They share `runs` different questions."""
+
+    script: bytes
+    name: str
+    source: bytes
+    choices: Mapping[str, Sequence[Any]]
+    fuel: int
+    runs: int | None
+    accounts: tuple[bytes, ...]
+    id: int = 0
+    used: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Permit:
+    """A run with the owner's own copies of the script and the values. All accounts share its `key`."""
+
+    key: bytes
+    script: bytes
+    arguments: dict[str, Any]
+    fuel: int
+    script_hash: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """The outcome of a question. `result` is None if the script failed, and `log` is what it printed."""
+
+    id: int
+    script: bytes
+    arguments: dict[str, Any]
+    result: bytes | None
+    log: str
+    fuel: int
+    enclaves: tuple[str, ...]
+    cost: int
+    review: Review
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A request in the access log.
+
+    Attributes
+    ----------
+    request, question
+        Its number, and a hash of its asker and its sealed question. A reorganisation can change the number.
+    outcome, enclaves
+        The id of its `Stored` outcome, and the enclaves that got the key, also in attempts that failed.
+    reply, sent
+        The sealed bytes to post, and whether an answer may have left this machine.
+    paid
+        The wei that the owner received.
+    raw, position, log
+        The last signed transaction, the request's index in its data set, and the text of machine failures.
+    """
+
+    request: int
+    question: bytes
+    asker: bytes
+    price: int
+    deadline: int
+    time: int
+    script: bytes | None = None
+    arguments: dict[str, Any] | None = None
+    state: str = "seen"
+    reason: str = ""
+    outcome: int | None = None
+    enclaves: tuple[str, ...] = ()
+    reply: bytes = b""
+    transaction: bytes = b""
+    paid: int = 0
+    sent: bool = False
+    raw: bytes = b""
+    position: int = 0
+    log: str = ""
+
+
+class Database:
+    """The open file. Each method is one atomic change, which other processes see at once."""
+
+    def __init__(self, path: Path) -> None:
+        create_private(path)
+        self.connection = open_database(path, synchronous="FULL", prepare=lambda c: c.executescript(_SCHEMA))
+        self.connection.row_factory = sqlite3.Row
+        self._execute = self.connection.execute
+
+    def close(self) -> None:
+        """Close the file."""
+        self.connection.close()
+
+    def approve(self, new: Approval) -> None:
+        """Replace the approvals of this script for these accounts, and let its failed questions run again."""
+        with transaction(self.connection):
+            for account in new.accounts:
+                self.revoke(account, new.script)
+            number = self._execute(
+                "INSERT INTO approvals VALUES (NULL, ?, ?, ?, ?, ?, ?)",
+                (new.script, new.name, new.source, json.dumps(new.choices), new.fuel, new.runs),
+            ).lastrowid
+            for account in new.accounts:
+                self._execute("INSERT INTO grants VALUES (?, ?, 0)", (number, account))
+            self._execute("DELETE FROM failures WHERE substr(key, 1, 32) = ?", (new.script,))
+            # Only more fuel can change a failure. The row stays for the log.
+            self._execute(
+                "UPDATE outcomes SET key = NULL WHERE script = ? AND result IS NULL AND fuel_limit < ?",
+                (new.script, new.fuel),
+            )
+
+    def revoke(self, account: bytes | None, script: bytes | None) -> int:
+        """End the matching grants and return their number. None matches all."""
+        return self._execute(
+            "UPDATE grants SET ended = 1 WHERE NOT ended AND account = ifnull(?, account) "
+            "AND approval IN (SELECT id FROM approvals WHERE script = ifnull(?, script))",
+            (account, script),
+        ).rowcount
+
+    def approvals(self, script: bytes | None = None) -> list[Approval]:
+        """Return the approvals that are in force, the newest first."""
+        rows = self._execute(
+            "SELECT approvals.*, group_concat(hex(account)) AS accounts, "
+            "(SELECT count(*) FROM runs WHERE runs.approval = id) AS used FROM approvals JOIN grants "
+            "ON approval = id WHERE NOT ended AND script = ifnull(?, script) GROUP BY id ORDER BY id DESC",
+            (script,),
+        )
+        return [_build(Approval, row) for row in rows]
+
+    def script_names(self) -> dict[bytes, str]:
+        """Return the file name of each script that was ever approved, by its hash."""
+        return dict(map(tuple, self._execute("SELECT script, name FROM approvals ORDER BY id")))
+
+    def names(self, account: bytes) -> bool:
+        """Return whether an approval names this account, or did before a revocation."""
+        return self._execute("SELECT 1 FROM grants WHERE account = ?", (account,)).fetchone() is not None
+
+    def admit(self, account: bytes, script: bytes, arguments: Mapping[str, Any]) -> Permit:
+        """Check a question against the approvals, or raise `NotAllowed`. Its first admission uses a run."""
+        reason = "the owner has not approved this script for your account, or has revoked the approval"
+        asked = {name: canonical(value) for name, value in arguments.items()}
+        key = script + blake3(canonical(asked).encode())
+        with transaction(self.connection):
+            ours = [each for each in self.approvals(script) if {account, ANYBODY} & {*each.accounts}]
+            # An account uses its own runs before those of the public.
+            for each in sorted(ours, key=lambda each: ANYBODY in each.accounts):
+                own = {
+                    n: v
+                    for n in sorted(each.choices)
+                    for v in each.choices[n]
+                    if canonical(v) == asked.get(n)
+                }
+                run = each.id, key
+                if not own.keys() == asked.keys() == each.choices.keys():
+                    allowed = " ".join(f"{n}={canonical(v)[1:-1]}" for n, v in each.choices.items())
+                    reason = f"the owner has not approved these arguments, only {allowed or 'none':.150}"
+                elif (
+                    each.runs is not None
+                    and each.used >= each.runs
+                    and not self._first("SELECT 1 FROM runs WHERE approval = ? AND key = ?", *run)
+                ):
+                    reason = "the runs of the approval are used up: ask the owner to approve more"
+                elif (self._first("SELECT count FROM failures WHERE key = ?", key) or 0) >= ATTEMPTS_MAX:
+                    reason = "the owner's machines could not run this: ask the owner to approve it again"
+                else:
+                    self._execute("INSERT OR IGNORE INTO runs VALUES (?, ?)", run)
+                    return Permit(key, each.source, own, each.fuel, script)
+        raise NotAllowed(reason)
+
+    def note_failure(self, key: bytes) -> int:
+        """Count a machine failure of a question, and return their number."""
+        self._execute(
+            "INSERT INTO failures VALUES (?, 1) ON CONFLICT (key) DO UPDATE SET count = count + 1", (key,)
+        )
+        return int(self._first("SELECT count FROM failures WHERE key = ?", key) or 0)
+
+    def store(
+        self,
+        permit: Permit,
+        result: bytes | None,
+        log: str,
+        fuel: int,
+        enclaves: Sequence[str],
+        cost: int,
+        review: bool,
+    ) -> Stored:
+        """Store a question's outcome unless it has one, and return the one that counts."""
+        run = result, log.encode(errors="replace").decode(), fuel, json.dumps(enclaves), str(cost)
+        state = "waiting" if review else "released"
+        self._execute(
+            "INSERT OR IGNORE INTO outcomes VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            (permit.key, permit.script_hash, json.dumps(permit.arguments), *run, state, permit.fuel),
+        )
+        return self.outcome(permit.key) or self.store(permit, result, log, fuel, enclaves, cost, review)
+
+    def outcome(self, key: bytes) -> Stored | None:
+        """Return the outcome of a question that has run."""
+        return self.stored(self._first("SELECT id FROM outcomes WHERE key = ?", key))
+
+    def stored(self, number: int | None) -> Stored | None:
+        """Return an outcome by its id."""
+        row = self._execute("SELECT * FROM outcomes WHERE id = ?", (number,)).fetchone()
+        return None if row is None else _build(Stored, row)
+
+    def review(self, number: int, decision: Review) -> None:
+        """Release or withhold an outcome."""
+        self._execute("UPDATE outcomes SET review = ? WHERE id = ?", (decision, number))
+
+    def save(self, entry: Entry) -> None:
+        """Add a request to the log, or update it."""
+        values = asdict(entry)
+        values |= {name: str(values[name]) for name in ("request", "price", "paid")}
+        values |= {name: json.dumps(values[name]) for name in ("arguments", "enclaves")}
+        self._execute(f"INSERT OR REPLACE INTO entries VALUES (:{', :'.join(values)})", values)
+
+    def entry(self, request: int, question: bytes) -> Entry | None:
+        """Return a request's entry in the log."""
+        query = "SELECT * FROM entries WHERE request = ? AND question = ?"
+        row = self._execute(query, (str(request), question)).fetchone()
+        return None if row is None else _build(Entry, row)
+
+    def entries(self, *states: str) -> list[Entry]:
+        """Return the entries in these states, or all, the oldest first."""
+        where = f"WHERE state IN ({', '.join('?' * len(states))})" if states else ""
+        rows = self._execute(f"SELECT * FROM entries {where} ORDER BY time, request + 0", states)
+        return [_build(Entry, row) for row in rows]
+
+    def _first(self, query: str, *values: object) -> Any:
+        row = self._execute(query, values).fetchone()
+        return None if row is None else row[0]
+
+
+_READERS: Final[dict[str, Callable[[Any], object]]] = {
+    **dict.fromkeys(("request", "price", "paid", "cost"), int),
+    **dict.fromkeys(("arguments", "choices"), json.loads),
+    "enclaves": lambda text: tuple(json.loads(text)),
+    "accounts": lambda text: tuple(map(bytes.fromhex, text.split(","))),
+    "sent": bool,
+}
+
+
+T = TypeVar("T", Approval, Stored, Entry)
+
+
+def _build(kind: type[T], row: sqlite3.Row) -> T:
+    return kind(**{f.name: _READERS.get(f.name, lambda same: same)(row[f.name]) for f in fields(kind)})

@@ -1,0 +1,81 @@
+"""``rules.toml``: a data set's name and price, the length of its results, and where its scripts run."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Final
+
+from noria.datasets.errors import DataError
+from noria.market.enclaves.rule import FILE_BYTES_MAX, EnclaveRule
+from noria.primitives.amounts import parse_amount
+from noria.primitives.text import as_utf8
+
+NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
+RESULT_BYTES_MAX: Final = 64 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The keys of the file. `price` is the first price in wei; the chain holds the current one."""
+
+    name: str
+    price: int
+    result_bytes: int = 4 << 10
+    review: bool = False
+    enclave: EnclaveRule | None = None
+
+
+def read_rules(path: Path) -> tuple[Rules, bytes]:
+    """Return a file's rules and its bytes, or raise `DataError` or `OSError`."""
+    with path.open("rb") as file:
+        data = file.read(FILE_BYTES_MAX + 1)
+    try:
+        if len(data) > FILE_BYTES_MAX:
+            raise ValueError("the file is too long")
+        settings = tomllib.loads(as_utf8(data).decode(errors="replace"))
+    except (ValueError, RecursionError) as error:
+        # The file may be the data, given by mistake, and the parser's words can quote it.
+        where = "".join(re.findall(r" \(at line \d+, column \d+\)$", str(error)))
+        raise DataError(
+            f'{path} is not valid TOML{where}: write lines such as name = "cardio" and price = "5 NOR", '
+            "with straight quotes, and each key once"
+        ) from None
+    try:
+        return _rules(settings), data
+    except ValueError as error:
+        raise DataError(f"{path}: {error}") from None
+
+
+def _rules(settings: dict[str, object]) -> Rules:
+    _check_keys(settings, Rules)
+    name, price, table = (settings.get(key) for key in ("name", "price", "enclave"))
+    result_bytes, review = settings.get("result_bytes", 4 << 10), settings.get("review", False)
+    if not isinstance(name, str) or not NAME.fullmatch(name):
+        raise ValueError('name needs up to 40 small letters, digits, - and _: write name = "cardio"')
+    if not isinstance(price, str):
+        raise ValueError('price needs an amount with its unit in quotes: write price = "5 NOR"')
+    if type(result_bytes) is not int or not 1 <= result_bytes <= RESULT_BYTES_MAX:
+        raise ValueError(f"result_bytes must be a whole number from 1 to {RESULT_BYTES_MAX} without quotes")
+    if not isinstance(review, bool):
+        raise ValueError("review must be true or false without quotes")
+    if table is None:
+        return Rules(name, parse_amount(price), result_bytes, review)
+    if not isinstance(table, dict):
+        raise ValueError('enclave must be a table: write a line [enclave], and below it miners = ["0x…"]')
+    _check_keys(table, EnclaveRule, " in [enclave], which must end the file")
+    if table.get("anybody") or not any(table.get(key) for key in ("miners", "platforms", "simulated")):
+        raise ValueError(
+            "[enclave] must list the miners or platforms that you trust, and cannot have anybody = true: "
+            "an unknown operator could open its machine and read the records"
+        )
+    return Rules(name, parse_amount(price), result_bytes, review, EnclaveRule(**table))
+
+
+def _check_keys(table: Mapping[str, object], kind: type, where: str = "") -> None:
+    known = [field.name for field in fields(kind)]
+    if unknown := table.keys() - known:
+        raise ValueError(f"the key {min(unknown)!r:.40} is unknown{where}: use {', '.join(known)}")
