@@ -846,7 +846,7 @@ def hpke_seal(public: bytes, info: bytes, text: bytes) -> bytes:
 def hpke_open(secret: bytes, info: bytes, sealed: bytes) -> bytes:
     """Reverse `hpke_seal`. Raises `ValueError` if the bytes were changed, or sealed for another key or ``info``."""
 
-def seal_part(key: bytes, data: bytes, preceding: Sequence[bytes]) -> bytes:
+def seal_part(key: bytes, data: bytes, preceding: Sequence[bytes], is_folder: bool = False) -> bytes:
     """Seal the part of an input that follows the sealed parts ``preceding``. Raises `ValueError` above 62 MiB."""
 
 def closing_part(key: bytes, preceding: Sequence[bytes], fuel_limit: int) -> bytes:

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::{fs, panic, process};
 
+use noria_sandbox::engine::Wasmtime;
 use noria_sandbox::{EngineKind, Sandbox};
 
 use crate::compiled;
@@ -29,11 +30,13 @@ Options:
   --listen ADDRESS   A loopback address. 127.0.0.1:0 chooses a free port and prints it.
   --reports FOLDER   The folder with user_report_data and quote: /dev/attestation under Gramine.
   --units NUMBER     The units that run at once, each with 1.5 GiB. The default is 1.
-  --compiled FILE    The program as machine code. The enclave's measurement must cover this file.
-  --module FILE      The program as WebAssembly. Never use it in an enclave: the host can write to the cache.
+  --compiled FILE    A program as machine code. The enclave's measurement must cover this file.
+  --module FILE      A program as WebAssembly. Never use it in an enclave: the host can write to the cache.
   --cache FOLDER     The cache of compiled code.
   --compile-to FILE  Write the file for --compiled and exit.
-  --exit-with-stdin  Exit when standard input closes.";
+  --exit-with-stdin  Exit when standard input closes.
+
+Repeat --compiled or --module to serve a second program.";
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}; see noria-enclave --help")]
@@ -44,8 +47,8 @@ struct Options {
     listen: Option<SocketAddr>,
     reports: Option<PathBuf>,
     units: Option<usize>,
-    compiled: Option<PathBuf>,
-    module: Option<PathBuf>,
+    compiled: Vec<PathBuf>,
+    modules: Vec<PathBuf>,
     cache: Option<PathBuf>,
     compile_to: Option<PathBuf>,
     exit_with_stdin: bool,
@@ -81,8 +84,8 @@ fn parse(arguments: Vec<OsString>) -> Result<Options, Usage> {
                 options.units = Some(checked(&value()?, &rule, |units: &usize| (1..=UNITS_MAX).contains(units))?);
             }
             "--reports" => options.reports = Some(value()?.into()),
-            "--compiled" => options.compiled = Some(value()?.into()),
-            "--module" => options.module = Some(value()?.into()),
+            "--compiled" => options.compiled.push(value()?.into()),
+            "--module" => options.modules.push(value()?.into()),
             "--cache" => options.cache = Some(value()?.into()),
             "--compile-to" => options.compile_to = Some(value()?.into()),
             "--exit-with-stdin" => options.exit_with_stdin = true,
@@ -112,20 +115,25 @@ fn run(options: Options) -> Result<(), Box<dyn Error>> {
         })?;
     }
     if let Some(path) = options.compile_to {
-        let (module, cache) = (required(options.module, "--module")?, required(options.cache, "--cache")?);
-        let contents = compiled::encode(&Sandbox::new(&cache, EngineKind::Sgx)?, &read(&module)?)?;
+        let [module] = &options.modules[..] else { return Err(Usage("--compile-to needs one --module".into()).into()) };
+        let cache = required(options.cache, "--cache")?;
+        let contents = compiled::encode(&Sandbox::new(&cache, EngineKind::Sgx)?, &read(module)?)?;
         return Ok(fs::write(&path, contents).map_err(|error| format!("cannot write {}: {error}", path.display()))?);
     }
     let (address, reports) = (required(options.listen, "--listen")?, required(options.reports, "--reports")?);
-    let program = match (options.compiled, options.module, options.cache) {
-        // SAFETY: the enclave's measurement covers the arguments and this file.
-        (Some(path), None, None) => unsafe { compiled::load(&read(&path)?) }?,
-        (None, Some(module), Some(cache)) => {
-            Sandbox::new(&cache, EngineKind::Sgx)?.load(&read(&module)?, Arc::default())?
+    let programs: Result<_, Box<dyn Error>> = match (&options.compiled[..], &options.modules[..], options.cache) {
+        (paths @ [_, ..], [], None) => {
+            let engine = Wasmtime::new(EngineKind::Sgx)?;
+            // SAFETY: the enclave's measurement covers the arguments and these files.
+            paths.iter().map(|path| unsafe { compiled::load(&engine, &read(path)?) }).collect()
+        }
+        ([], paths @ [_, ..], Some(cache)) => {
+            let sandbox = Sandbox::new(&cache, EngineKind::Sgx)?;
+            paths.iter().map(|path| Ok(sandbox.load(&read(path)?, Arc::default())?)).collect()
         }
         _ => return Err(Usage("give either --compiled, or --module and --cache".into()).into()),
     };
-    let server = Server::start(Worker::new(program, reports), options.units.unwrap_or(1))?;
+    let server = Server::start(Worker::new(programs?, reports), options.units.unwrap_or(1))?;
     let listener = TcpListener::bind(address)
         .map_err(|error| format!("cannot listen on {address}: {error}; choose another port, or 0 for any"))?;
     writeln!(io::stdout(), "listening on {}", listener.local_addr()?)?;

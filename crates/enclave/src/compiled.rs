@@ -6,7 +6,7 @@ use std::error::Error;
 
 use noria_crypto::B256;
 use noria_sandbox::engine::Wasmtime;
-use noria_sandbox::{EngineKind, INSTRUMENTER_VERSION, LoadError, Program, Sandbox, program_id};
+use noria_sandbox::{INSTRUMENTER_VERSION, LoadError, Program, Sandbox, program_id};
 
 /// Compiles a module and returns the file's contents.
 pub fn encode(sandbox: &Sandbox, module: &[u8]) -> Result<Vec<u8>, LoadError> {
@@ -18,13 +18,13 @@ pub fn encode(sandbox: &Sandbox, module: &[u8]) -> Result<Vec<u8>, LoadError> {
 ///
 /// # Safety
 /// The file contains machine code, so it must be as trustworthy as this program.
-pub unsafe fn load(contents: &[u8]) -> Result<Program, Box<dyn Error>> {
+pub unsafe fn load(engine: &Wasmtime, contents: &[u8]) -> Result<Program, Box<dyn Error>> {
     let (header, code) = contents
         .split_at_checked(64)
         .filter(|(header, code)| header[..32] == checksum(&header[32..], code))
         .ok_or("the compiled program is damaged or from another release; create it again with --compile-to")?;
     // SAFETY: the caller trusts the file, and the checksum shows that `encode` wrote it.
-    Ok(unsafe { Program::from_code(&Wasmtime::new(EngineKind::Sgx)?, B256::from_slice(&header[32..]), code) }?)
+    Ok(unsafe { Program::from_code(engine, B256::from_slice(&header[32..]), code) }?)
 }
 
 fn checksum(id: &[u8], code: &[u8]) -> [u8; 32] {

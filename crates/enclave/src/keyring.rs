@@ -7,6 +7,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use noria_crypto::B256;
+
 use crate::refusal::Refusal;
 use crate::sealing::{JobKey, SealedUnit};
 use crate::wrapping::{Recipient, SealKey, WrappedKey};
@@ -38,6 +40,8 @@ impl Default for Limits {
 
 struct Admitted {
     job: u64,
+    /// The only program that may read what the key opens.
+    program: B256,
     key: Arc<JobKey>,
     fingerprint: [u8; 32],
     quotes: u8,
@@ -84,8 +88,8 @@ impl Keyring {
             return Err(Refusal::Full);
         }
         let is_new = spent.insert(message);
-        let (job, fingerprint) = (recipient.job, key.fingerprint());
-        if self.admitted.iter().any(|each| each.job == job && each.fingerprint == fingerprint) {
+        let (job, program, fingerprint) = (recipient.job, recipient.program, key.fingerprint());
+        if self.admitted.iter().any(|each| (each.job, each.program, each.fingerprint) == (job, program, fingerprint)) {
             return Ok(());
         }
         if !is_new {
@@ -94,7 +98,14 @@ impl Keyring {
         if self.admitted.len() >= self.limits.keys {
             self.admitted.remove(0);
         }
-        self.admitted.push(Admitted { job, key: Arc::new(key), fingerprint, quotes: 0, starts: HashMap::new() });
+        self.admitted.push(Admitted {
+            job,
+            program,
+            key: Arc::new(key),
+            fingerprint,
+            quotes: 0,
+            starts: HashMap::new(),
+        });
         Ok(())
     }
 
@@ -103,8 +114,8 @@ impl Keyring {
     /// # Errors
     /// [`Refusal::KeyMissing`] or [`Refusal::Starts`].
     pub fn start(&mut self, job: u64, unit: &SealedUnit) -> Result<Arc<JobKey>, Refusal> {
-        let found = self.admitted.iter().rposition(|each| each.job == job && unit.is_closed_by(&each.key));
-        let index = found.ok_or(Refusal::KeyMissing)?;
+        let opens = |each: &Admitted| (each.job, each.program) == (job, unit.program()) && unit.is_closed_by(&each.key);
+        let index = self.admitted.iter().rposition(opens).ok_or(Refusal::KeyMissing)?;
         let (admitted, id) = (&mut self.admitted[index], unit.id());
         let starts = admitted.starts.entry(std::array::from_fn(|at| id[at])).or_default();
         if *starts == STARTS_MAX {

@@ -13,7 +13,7 @@ pub enum Refusal {
          /etc/sgx_default_qcnl.conf"
     )]
     NoQuote,
-    #[error("the enclave runs only the program in its image; use the Python runtime of its release")]
+    #[error("the enclave runs only the programs in its image; use a runtime that the image contains")]
     Program,
     #[error("the job key is wrapped for another enclave, job or seal key; request a new attestation and send it again")]
     KeyInvalid,
@@ -26,7 +26,8 @@ pub enum Refusal {
     #[error("the enclave has already started this unit 3 times; run it on another miner")]
     Starts,
     #[error(
-        "the input is not a sealed unit of at most 16 parts and 96 MiB; seal it with the job key, or split the work"
+        "the input is not a sealed unit of at most 16 parts and 96 MiB, or its folder is invalid; seal it with the job \
+         key, or split the work"
     )]
     Input,
     #[error("the enclave has no fetch in this slot; start the fetch again")]

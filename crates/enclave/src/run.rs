@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use noria_crypto::B256;
 use noria_crypto::hash::keccak256;
+use noria_sandbox::wasi::Folder;
 use noria_sandbox::{FUEL_MAX, MachineError, Outcome, Status, Unit};
 
 use crate::sealing::{DATA_MAX, JobKey, SealError, SealedUnit, Stream};
@@ -19,23 +20,28 @@ pub struct OpenUnit<'a> {
     key: &'a JobKey,
     id: B256,
     unit: Unit,
+    folder: Option<Folder>,
 }
 
 impl<'a> OpenUnit<'a> {
     /// Decrypts a unit.
     ///
     /// # Errors
-    /// [`SealError`] unless `key` opens every part.
+    /// [`SealError`] unless `key` opens every part, and the folder, if any, is valid.
     pub fn new(key: &'a JobKey, sealed: SealedUnit) -> Result<Self, SealError> {
-        Ok(Self { key, id: sealed.id(), unit: sealed.open(key)? })
+        let (id, (unit, folder)) = (sealed.id(), sealed.open(key)?);
+        Ok(Self { key, id, unit, folder })
     }
 
     /// Runs the unit with `execute`. Returns what the host may see: sealed output and log, and rounded fuel.
     ///
     /// # Errors
     /// The error of `execute`.
-    pub fn run(self, execute: impl FnOnce(&Unit) -> Result<Outcome, MachineError>) -> Result<Outcome, MachineError> {
-        let mut plain = execute(&self.unit)?;
+    pub fn run(
+        mut self,
+        execute: impl FnOnce(&Unit, Option<Folder>) -> Result<Outcome, MachineError>,
+    ) -> Result<Outcome, MachineError> {
+        let mut plain = execute(&self.unit, self.folder.take())?;
         let (key, id, fuel) = (self.key, self.id, rounded_fuel(plain.fuel, self.unit.fuel_limit));
         // Make room for the sealed output.
         drop(self);

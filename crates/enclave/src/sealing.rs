@@ -10,6 +10,7 @@ use std::sync::Arc;
 use aes_gcm_siv::{AeadInOut, Aes256GcmSiv, KeyInit, Nonce};
 use hkdf::Hkdf;
 use noria_crypto::B256;
+use noria_sandbox::wasi::{Folder, InvalidManifest};
 use noria_sandbox::{Unit, blob_id, unit_id};
 use sha2::Sha256;
 use zeroize::Zeroizing;
@@ -28,6 +29,8 @@ const HEADER_BYTES: usize = ID_BYTES + 4;
 const SIZE_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
 const TEXT_MIN: usize = 4096;
+/// The first byte of a folder's text. An enclave that knows no folders reads an impossible size, and refuses the unit.
+const FOLDER_MARK: u8 = 1;
 
 /// The reason why bytes cannot be sealed or unsealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +44,9 @@ pub enum SealError {
     /// Authentication failed.
     #[error("the job key does not open these bytes: they were changed, or belong to another job or unit")]
     Forged,
+    /// The sealed folder is authentic, but invalid.
+    #[error(transparent)]
+    Folder(#[from] InvalidManifest),
     /// The enclave's public key has the wrong length or a low order.
     #[error("the enclave's seal key is not a usable X25519 key; choose another miner")]
     SealKey,
@@ -74,13 +80,17 @@ impl JobKey {
         *self.derive(b"fingerprint", &[])
     }
 
-    /// Seals `data` into `part`, bound to the sealed parts that precede it.
+    /// Seals `data` into `part`, bound to the sealed parts that precede it. Only the first part can be a folder,
+    /// whose data has the format of [`Folder::unpack`].
     ///
     /// # Panics
     /// If `part` does not have the size that [`part_bytes`] returns.
-    pub fn seal_part(&self, data: &[u8], preceding: &[impl AsRef<[u8]>], part: &mut [u8]) {
+    pub fn seal_part(&self, data: &[u8], preceding: &[impl AsRef<[u8]>], is_folder: bool, part: &mut [u8]) {
         assert_eq!(Ok(part.len()), part_bytes(data.len()));
         pad(data, &mut part[HEADER_BYTES..]);
+        if is_folder {
+            part[HEADER_BYTES] = FOLDER_MARK;
+        }
         self.encrypt_part(&hash_of(preceding), part);
     }
 
@@ -119,7 +129,7 @@ impl JobKey {
         encrypt(&self.derive(b"part", &header[..ID_BYTES]), context, body);
     }
 
-    fn decrypt_part<'a>(&self, context: &[u8], part: &'a mut [u8]) -> Result<&'a [u8], SealError> {
+    fn decrypt_part<'a>(&self, context: &[u8], part: &'a mut [u8]) -> Result<&'a mut [u8], SealError> {
         let (header, body) = part.split_at_mut(HEADER_BYTES);
         decrypt(&self.derive(b"part", &header[..ID_BYTES]), context, body)
     }
@@ -181,6 +191,10 @@ impl SealedUnit {
         self.id
     }
 
+    pub(crate) fn program(&self) -> B256 {
+        self.program
+    }
+
     /// Whether the holder of `key` ordered exactly this input and fuel limit. The cost does not depend on the size.
     #[must_use]
     pub fn is_closed_by(&self, key: &JobKey) -> bool {
@@ -188,24 +202,32 @@ impl SealedUnit {
         key.decrypt_part(&self.closing_context, &mut closing).is_ok()
     }
 
-    /// Decrypts and joins the parts.
-    pub(crate) fn open(mut self, key: &JobKey) -> Result<Unit, SealError> {
+    /// Decrypts and joins the parts. A folder is not part of the input.
+    pub(crate) fn open(mut self, key: &JobKey) -> Result<(Unit, Option<Folder>), SealError> {
         if !self.is_closed_by(key) {
             return Err(SealError::Forged);
         }
-        let mut joined = 0;
+        let (mut joined, mut folder) = (0, None);
         for (part, context) in &self.parts {
-            let size = data_bytes(key.decrypt_part(context, &mut self.input[part.clone()])?)?;
+            let text = key.decrypt_part(context, &mut self.input[part.clone()])?;
+            if part.start == 0 && text.first() == Some(&FOLDER_MARK) {
+                text[0] = 0;
+                let size = data_bytes(text)?;
+                folder = Some(Folder::unpack(Zeroizing::new(text[SIZE_BYTES..][..size].to_vec()))?);
+                continue;
+            }
+            let size = data_bytes(text)?;
             let start = part.start + HEADER_BYTES + SIZE_BYTES;
             self.input.copy_within(start..start + size, joined);
             joined += size;
         }
-        Ok(Unit {
+        let unit = Unit {
             program_id: self.program,
             input: Arc::from(&self.input[..joined]),
             fuel_limit: self.fuel_limit,
             seed: Some(B256::new(*key.derive(b"seed", &self.id.0))),
-        })
+        };
+        Ok((unit, folder))
     }
 }
 
@@ -271,7 +293,7 @@ fn encrypt(key: &[u8; 32], context: &[u8], buffer: &mut [u8]) {
     tag.copy_from_slice(&made.expect("a text is shorter than 64 GiB"));
 }
 
-fn decrypt<'a>(key: &[u8; 32], context: &[u8], buffer: &'a mut [u8]) -> Result<&'a [u8], SealError> {
+fn decrypt<'a>(key: &[u8; 32], context: &[u8], buffer: &'a mut [u8]) -> Result<&'a mut [u8], SealError> {
     let (text, tag) = buffer.split_last_chunk_mut::<TAG_BYTES>().ok_or(SealError::Malformed)?;
     Aes256GcmSiv::new(key.into())
         .decrypt_inout_detached(&Nonce::default(), context, (&mut *text).into(), (&*tag).into())

@@ -1,12 +1,13 @@
 //! The worker's threads: one for each connection, and a fixed number of runners for units.
 //!
-//! A runner prepares its next instance before a unit arrives, and wipes it after the reply. It sends the reply itself,
-//! so the connection's thread is free to notice that the host has closed the connection.
+//! A runner prepares its next instance before a unit arrives, and wipes it after the reply. It expects the program
+//! that it ran last. It sends the reply itself, so the connection's thread is free to notice that the host has closed
+//! the connection.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -47,24 +48,23 @@ struct Task {
     stream: Arc<TcpStream>,
     /// Dropped after the reply.
     unfinished: Sender<()>,
+    /// Set when the unit has its instance.
+    interrupt: Arc<OnceLock<Interrupt>>,
 }
 
 /// A runner's offer to take one task. If the offer is dropped, the runner repeats it.
-struct Offer {
-    tasks: Sender<Task>,
-    interrupt: Option<Interrupt>,
-}
+type Offer = Sender<Task>;
 
 /// A connection's latest task. Dropping it stops the unit and waits for the runner's reply.
 struct Running {
     finished: Receiver<()>,
-    interrupt: Option<Interrupt>,
+    interrupt: Arc<OnceLock<Interrupt>>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         while self.finished.recv_timeout(RETRY) == Err(RecvTimeoutError::Timeout) {
-            if let Some(interrupt) = &self.interrupt {
+            if let Some(interrupt) = self.interrupt.get() {
                 interrupt.raise();
             }
         }
@@ -142,10 +142,12 @@ impl Server {
                 }
                 Some(Request::Run { order, input_bytes }) => {
                     // Only a connection with a runner may allocate, which bounds the memory of all inputs.
-                    let Offer { tasks, interrupt } = lock(&self.offers).recv().expect("a runner never ends");
+                    let tasks = lock(&self.offers).recv().expect("a runner never ends");
                     let input = read_input(&mut reader, input_bytes)?;
-                    let (unfinished, finished) = channel();
-                    tasks.send(Task { order, input, stream: stream.clone(), unfinished }).ok();
+                    let ((unfinished, finished), interrupt) = (channel(), Arc::new(OnceLock::new()));
+                    tasks
+                        .send(Task { order, input, stream: stream.clone(), unfinished, interrupt: interrupt.clone() })
+                        .ok();
                     running = Some(Running { finished, interrupt });
                     continue;
                 }
@@ -157,22 +159,33 @@ impl Server {
     }
 
     fn run_units(&self, offers: &Sender<Offer>, ready: &Sender<Result<(), MachineError>>) {
-        let mut instance = self.worker.program.prepare();
-        ready.send(instance.as_ref().map(|_| ()).map_err(Clone::clone)).ok();
+        let mut program = &self.worker.programs[0];
+        let first = program.prepare();
+        ready.send(first.as_ref().map(|_| ()).map_err(Clone::clone)).ok();
+        let mut prepared = Some(first);
         loop {
             let (tasks, next) = channel();
-            offers.send(Offer { tasks, interrupt: instance.as_ref().ok().map(|each| each.interrupt()) }).ok();
-            let Ok(Task { order, input, stream, unfinished }) = next.recv() else { continue };
+            offers.send(tasks).ok();
+            let Ok(Task { order, input, stream, unfinished, interrupt }) = next.recv() else { continue };
             let result = with_wiped_stack(|| {
-                self.worker.run(order, input, |unit| instance.as_mut().map_err(|error| error.clone())?.run(unit))
+                self.worker.run(order, input, |wanted, unit, folder| {
+                    if wanted.id() != program.id() {
+                        // The old instance must return its memory before the new one takes it.
+                        (program, prepared) = (wanted, None);
+                    }
+                    let instance =
+                        prepared.get_or_insert_with(|| program.prepare()).as_mut().map_err(|error| error.clone())?;
+                    interrupt.get_or_init(|| instance.interrupt());
+                    instance.run(unit, folder)
+                })
             });
             if result.unwrap_or_else(Reply::Refused).write(&*stream).is_err() {
                 stream.shutdown(Shutdown::Both).ok();
             }
             drop((stream, unfinished));
             // Dropping the old instance first returns its memory to the reserve.
-            drop(instance);
-            instance = self.worker.program.prepare();
+            drop(prepared);
+            prepared = Some(program.prepare());
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use noria_crypto::ecdsa::PrivateKey;
 use noria_crypto::hash::keccak256;
 use noria_crypto::{Address, B256};
+use noria_sandbox::wasi::Folder;
 use noria_sandbox::{MachineError, Outcome, Program, Unit, blob_id};
 
 use crate::frames::{Order, Reply};
@@ -22,7 +23,8 @@ const QUOTE_MAX: usize = 8 << 10;
 
 /// The state that all connections share.
 pub struct Worker {
-    pub program: Program,
+    /// At least one. They share an engine, and so its reserved memory.
+    pub programs: Vec<Program>,
     signing_key: PrivateKey,
     signer: Address,
     /// The miner and the genesis root of the first request for a quote.
@@ -33,10 +35,10 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(program: Program, reports: PathBuf) -> Self {
+    pub fn new(programs: Vec<Program>, reports: PathBuf) -> Self {
         let signing_key = PrivateKey::from_bytes(&*random::<32>()).expect("all but 2^-127 of the values are keys");
         Self {
-            program,
+            programs,
             signer: signing_key.address(),
             signing_key,
             employer: OnceLock::new(),
@@ -62,25 +64,26 @@ impl Worker {
 
     /// Accepts a job key.
     pub fn admit(&self, job: u64, program: B256, wrapped: &WrappedKey) -> Result<Reply, Refusal> {
-        self.check_program(program)?;
+        self.program(program)?;
         let &(_, genesis_root) = self.employer.get().ok_or(Refusal::KeyInvalid)?;
         lock(&self.keyring).admit(wrapped, &Recipient { genesis_root, job, signer: self.signer, program })?;
         Ok(Reply::Admitted)
     }
 
     /// Opens a unit, runs it with `execute`, and seals and signs its result.
-    pub fn run(
-        &self,
+    pub fn run<'a>(
+        &'a self,
         order: Order,
         input: Vec<u8>,
-        execute: impl FnOnce(&Unit) -> Result<Outcome, MachineError>,
+        execute: impl FnOnce(&'a Program, &Unit, Option<Folder>) -> Result<Outcome, MachineError>,
     ) -> Result<Reply, Refusal> {
-        self.check_program(order.program)?;
+        let program = self.program(order.program)?;
         let (_, genesis_root) = self.employer.get().ok_or(Refusal::KeyMissing)?;
         let unit = SealedUnit::parse(order.program, input, order.fuel_limit).map_err(|_| Refusal::Input)?;
         let id = unit.id();
         let key = lock(&self.keyring).start(order.job, &unit)?;
-        let Ok(sealed) = OpenUnit::new(&key, unit).map_err(|_| Refusal::Input)?.run(execute) else {
+        let opened = OpenUnit::new(&key, unit).map_err(|_| Refusal::Input)?;
+        let Ok(sealed) = opened.run(|unit, folder| execute(program, unit, folder)) else {
             return Ok(Reply::Failed("the enclave could not finish the unit, perhaps for lack of memory"));
         };
         let digest = digest(genesis_root, &id, &blob_id(&sealed.output), sealed.status as u8, sealed.fuel);
@@ -93,8 +96,8 @@ impl Worker {
         Ok(self.signing_key.sign(&digest(genesis_root)))
     }
 
-    fn check_program(&self, program: B256) -> Result<(), Refusal> {
-        if program == self.program.id() { Ok(()) } else { Err(Refusal::Program) }
+    fn program(&self, id: B256) -> Result<&Program, Refusal> {
+        self.programs.iter().find(|program| program.id() == id).ok_or(Refusal::Program)
     }
 }
 

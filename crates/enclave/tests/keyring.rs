@@ -69,7 +69,7 @@ fn the_seed_comes_from_the_job_key_and_the_sealed_unit() {
     let (mut expected, mut seed) = ([0; 32], None);
     let info = [b"seed", unit.id().as_slice()].concat();
     hkdf::Hkdf::<sha2::Sha256>::new(None, &[1; 32]).expand(&info, &mut expected).unwrap();
-    let result = OpenUnit::new(&key, unit).unwrap().run(|unit| {
+    let result = OpenUnit::new(&key, unit).unwrap().run(|unit, _| {
         seed = unit.seed;
         Err(MachineError::Interrupted)
     });

@@ -70,10 +70,17 @@ fn total(parts: &[PyBackedBytes]) -> usize {
 }
 
 #[pyfunction]
-fn seal_part<'py>(py: Python<'py>, key: &[u8], data: PyBackedBytes, preceding: Vec<PyBackedBytes>) -> Bytes<'py> {
+#[pyo3(signature = (key, data, preceding, is_folder = false))]
+fn seal_part<'py>(
+    py: Python<'py>,
+    key: &[u8],
+    data: PyBackedBytes,
+    preceding: Vec<PyBackedBytes>,
+    is_folder: bool,
+) -> Bytes<'py> {
     let key = job_key(key)?;
     PyBytes::new_with(py, sealed_part_bytes(data.len())?, |part| {
-        detach_if_long(py, data.len() + total(&preceding), || key.seal_part(&data, &preceding, part));
+        detach_if_long(py, data.len() + total(&preceding), || key.seal_part(&data, &preceding, is_folder, part));
         Ok(())
     })
 }

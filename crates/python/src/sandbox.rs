@@ -65,7 +65,7 @@ impl Program {
     ) -> PyResult<Outcome> {
         if folder.is_some() && (job_key.is_some() || on_output.is_some()) {
             return Err(PyValueError::new_err(
-                "a unit with a folder is neither sealed nor streamed; omit `job_key` and `on_output`",
+                "a unit with `folder` is neither sealed nor streamed; omit `job_key` and `on_output`, or seal the folder",
             ));
         }
         let key = job_key.map(enclave::job_key).transpose()?;
@@ -75,7 +75,10 @@ impl Program {
             }
             let Some(key) = &key else { return self.run_unsealed(Arc::from(&*input), fuel_limit, on_output) };
             let sealed = SealedUnit::parse(self.0.id(), input.to_vec(), fuel_limit).map_err(errors::seal)?;
-            OpenUnit::new(key, sealed).map_err(errors::seal)?.run(|unit| self.0.run_unit(unit)).map_err(errors::machine)
+            OpenUnit::new(key, sealed)
+                .map_err(errors::seal)?
+                .run(|unit, folder| self.0.run_unit(unit, folder))
+                .map_err(errors::machine)
         })?;
         Ok(Outcome {
             status: outcome.status as u8,

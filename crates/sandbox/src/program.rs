@@ -283,15 +283,15 @@ impl Program {
     /// # Errors
     /// [`MachineError`] if this machine fails, which implies nothing about the unit.
     pub fn run(&self, input: Arc<[u8]>, fuel_limit: u64) -> Result<Outcome, MachineError> {
-        self.run_unit(&Unit { program_id: self.id, input, fuel_limit, seed: None })
+        self.run_unit(&Unit { program_id: self.id, input, fuel_limit, seed: None }, None)
     }
 
-    /// Runs a unit of this program.
+    /// Runs a unit of this program. If it has a folder, its id or its seed must depend on that folder.
     ///
     /// # Errors
     /// As [`run`](Self::run).
-    pub fn run_unit(&self, unit: &Unit) -> Result<Outcome, MachineError> {
-        self.run_streaming(unit, None)
+    pub fn run_unit(&self, unit: &Unit, folder: Option<Folder>) -> Result<Outcome, MachineError> {
+        self.start(unit, None, folder)
     }
 
     /// Runs a unit and passes its output to `listener` as it is written. Listening does not change the outcome.

@@ -20,14 +20,26 @@ from typing import Final, Self
 from noria import _core
 from noria._core import SealBroken, rounded_fuel, sealed_part_bytes
 from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import Folder
+from noria.work.files.source import FolderSource
 
-__all__ = ["JobKey", "SealBroken", "rounded_fuel", "run_digest", "run_signer", "sealed_part_bytes"]
+__all__ = [
+    "JobKey",
+    "SealBroken",
+    "rounded_fuel",
+    "run_digest",
+    "run_signer",
+    "sealed_folder_bytes",
+    "sealed_part_bytes",
+]
 
 KEY_BYTES: Final = 32
 WRAPPED_KEY_BYTES: Final = 80
 CLOSING_PART_BYTES: Final = 36
 DATA_BYTES_MAX: Final = 62 << 20
 """The most data in a part or an output. Sealed, it still fits in a blob."""
+SEALED_FOLDER_BYTES_MAX: Final = 60 << 20
+"""The most bytes in the files of a sealed folder. The rest of its part is for the manifest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +79,21 @@ class JobKey:
         """
         return _core.seal_part(self.secret, data, preceding)
 
+    def seal_folder(self, source: FolderSource) -> bytes:
+        """Seal a folder as the first part of units. Their output then includes the changed files.
+
+        Raises
+        ------
+        ValueError
+            If the folder is too large.
+        ChunkUnavailable
+            If a file has changed or cannot be read.
+        """
+        folder = source.folder
+        sealed_folder_bytes(folder)
+        data = b"".join((len(folder.manifest).to_bytes(4), folder.manifest, *map(source.read, folder.chunks)))
+        return _core.seal_part(self.secret, data, (), is_folder=True)
+
     def closing_part(self, preceding: Sequence[bytes], fuel_limit: int) -> bytes:
         """Return the last part of a unit, which authenticates its sealed parts and its fuel limit."""
         return _core.closing_part(self.secret, preceding, fuel_limit)
@@ -85,6 +112,16 @@ class JobKey:
     def unseal_log(self, unit_id: bytes, sealed: bytes) -> bytes:
         """Open a unit's log, or raise `SealBroken`. No signature covers a log, so this is its only check."""
         return _core.unseal(self.secret, unit_id, sealed, is_log=True)
+
+
+def sealed_folder_bytes(folder: Folder) -> int:
+    """Return the size of a folder's sealed part, or raise `ValueError` if the folder is too large."""
+    if folder.size > SEALED_FOLDER_BYTES_MAX:
+        raise ValueError(
+            f"a sealed folder has at most {SEALED_FOLDER_BYTES_MAX >> 20} MiB, not {folder.size:,} bytes; "
+            "compress its files or leave some out"
+        )
+    return sealed_part_bytes(4 + len(folder.manifest) + sum(folder.chunks.values()))
 
 
 def run_digest(genesis_root: bytes, unit_id: bytes, output_id: bytes, status: int, fuel: int) -> Hash32:

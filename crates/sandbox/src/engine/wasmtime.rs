@@ -367,8 +367,8 @@ impl Instance {
     ///
     /// # Errors
     /// [`MachineError`] if this machine fails or the instance has already run a unit.
-    pub fn run(&mut self, unit: &Unit) -> Result<Outcome, MachineError> {
-        self.run_with(unit, None, None)
+    pub fn run(&mut self, unit: &Unit, folder: Option<Folder>) -> Result<Outcome, MachineError> {
+        self.run_with(unit, None, folder)
     }
 
     fn run_with(

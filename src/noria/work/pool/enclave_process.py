@@ -27,7 +27,7 @@ def worker_command(*arguments: str | Path) -> list[str]:
     return [sys.executable, "-I", "-S", "-c", START, str(root), *map(str, arguments)]
 
 
-def simulated_command(reports: Path, units: int, module: Path, cache: Path) -> list[str]:
+def simulated_command(reports: Path, units: int, module: Path, cache: Path, *more_modules: Path) -> list[str]:
     """Return the command of a simulated worker, which runs until its standard input closes.
 
     Parameters
@@ -36,14 +36,15 @@ def simulated_command(reports: Path, units: int, module: Path, cache: Path) -> l
         The folder in which the simulator answers requests for quotes.
     units
         The number of concurrent units.
-    module
-        The only program that the worker runs.
+    module, more_modules
+        The only programs that the worker runs.
     cache
-        The folder of compiled code. Workers that share it compile the program once.
+        The folder of compiled code. Workers that share it compile each program once.
     """
     return worker_command(
         *("--listen", "127.0.0.1:0", "--reports", reports, "--units", str(units)),
-        *("--module", module, "--cache", cache, "--exit-with-stdin"),
+        *(word for path in (module, *more_modules) for word in ("--module", path)),
+        *("--cache", cache, "--exit-with-stdin"),
     )
 
 

@@ -16,7 +16,7 @@ const FOLDER_BYTES_MAX: u64 = 900 << 20;
 /// The reason why bytes are not a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid folder manifest: {0}")]
-pub struct InvalidManifest(&'static str);
+pub struct InvalidManifest(pub(super) &'static str);
 
 /// A file, or an empty directory if the path ends with `/`.
 pub(super) struct Entry {

@@ -7,6 +7,8 @@ mod contents;
 mod manifest;
 mod tree;
 
+use std::collections::BTreeMap;
+
 use noria_crypto::B256;
 
 use super::files::{PATH_MAX, ROOT};
@@ -34,6 +36,38 @@ impl Folder {
     pub fn new(manifest: &[u8], reader: ChunkReader) -> Result<Self, InvalidManifest> {
         let chunks = Chunks::new(Manifest::parse(manifest)?, reader);
         Ok(Self { id: blob_id(manifest), manifest_bytes: manifest.len() as u64, chunks })
+    }
+
+    /// Parses `manifest length (u32, big-endian) ‖ manifest ‖ each distinct chunk, in the order of first use`.
+    ///
+    /// # Errors
+    /// [`InvalidManifest`] as in [`new`](Self::new), or if the rest is not exactly the manifest's chunks.
+    pub fn unpack(packed: impl AsRef<[u8]> + Send + 'static) -> Result<Self, InvalidManifest> {
+        let bytes = packed.as_ref();
+        let (manifest, _) = bytes
+            .split_first_chunk()
+            .and_then(|(length, rest)| rest.split_at_checked(u32::from_be_bytes(*length) as usize))
+            .ok_or(InvalidManifest("it is cut short"))?;
+        let (id, manifest_bytes, parsed) = (blob_id(manifest), manifest.len() as u64, Manifest::parse(manifest)?);
+        let (mut places, mut end) = (BTreeMap::new(), 4 + manifest.len());
+        for entry in &parsed.entries {
+            for (number, chunk) in (0..).zip(&entry.chunks) {
+                if places.contains_key(chunk) {
+                    continue;
+                }
+                let place = end..end + parsed.chunk_bytes.min(entry.size - number * parsed.chunk_bytes) as usize;
+                if bytes.get(place.clone()).map(blob_id) != Some(*chunk) {
+                    return Err(InvalidManifest("a chunk is missing or damaged"));
+                }
+                end = place.end;
+                places.insert(*chunk, place);
+            }
+        }
+        if end < bytes.len() {
+            return Err(InvalidManifest("bytes follow its last chunk"));
+        }
+        let reader = move |chunk: &B256| Some(packed.as_ref()[places.get(chunk)?.clone()].to_vec());
+        Ok(Self { id, manifest_bytes, chunks: Chunks::new(parsed, Box::new(reader)) })
     }
 
     /// The blob id of the manifest.
