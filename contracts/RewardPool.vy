@@ -22,6 +22,9 @@ SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
 # fork oracle
 ORACLE_HUB: constant(address) = 0x4E6F72696100000000000000000000000000000a
 # end fork
+# fork data
+DATA_MARKET: constant(address) = 0x4E6f726961000000000000000000000000000012
+# end fork
 BURNED: constant(address) = 0x4E6F726961000000000000000000000000000000
 
 VAULT_SHARE: constant(uint256) = 2**14
@@ -53,7 +56,12 @@ def feed():
         log Fed(fee=msg.value, burned=msg.value - msg.value // 2)
         return
     # end fork
+    # until data
     assert msg.sender == SETTLEMENT, "RewardPool: only Settlement pays fees"
+    # end until
+    # fork data
+    assert msg.sender in [SETTLEMENT, DATA_MARKET], "RewardPool: only Settlement pays fees"
+    # end fork
     burned: uint256 = msg.value - msg.value // 2
     self.fees += msg.value
     if burned > 0:

@@ -7,7 +7,15 @@ from typing import Final
 
 from noria._core import child_specification
 from noria.execution.dev.contracts import well_known_contracts
-from noria.execution.system_contracts import BURNED, GATEWAY, MEMBERS, PORTAL, PORTAL_TOKEN, artifact
+from noria.execution.system_contracts import (
+    BURNED,
+    DATA_MARKET,
+    GATEWAY,
+    MEMBERS,
+    PORTAL,
+    PORTAL_TOKEN,
+    artifact,
+)
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
 
@@ -67,7 +75,7 @@ def wrong_chain_problem(to: bytes | None, value: int, genesis: bytes = FIRST_GEN
             "this child has no Portal, and nobody can spend money at its address: use a child that was "
             "started with the fork applications"
         )
-    if not value or (to not in MAIN_CONTRACTS and to != MEMBERS):
+    if not value or (to not in MAIN_CONTRACTS and to not in (MEMBERS, DATA_MARKET)):
         return None
     return (
         f"{format_data(to)} is a contract of the main chain, and nobody can spend money there on a child: "

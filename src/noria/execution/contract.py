@@ -246,5 +246,6 @@ ReporterRegistry: Final = Contract("ReporterRegistry", system_contracts.REPORTER
 ChainHub: Final = Contract("ChainHub", system_contracts.CHAIN_HUB)
 Gateway: Final = Contract("Gateway", system_contracts.GATEWAY)
 Members: Final = Contract("Members", system_contracts.MEMBERS)
+DataMarket: Final = Contract("DataMarket", system_contracts.DATA_MARKET)
 Portal: Final = Contract("Portal", system_contracts.PORTAL)
 ChildPortal: Final = Contract("ChildPortal", system_contracts.PORTAL)

@@ -72,6 +72,9 @@ PORTAL: Final = Address(_NAMESPACE + b"\x00\x10")
 PORTAL_TOKEN: Final = Address(_NAMESPACE + b"\x00\x11")
 """The code of all tokens that `PORTAL` creates on a child."""
 
+DATA_MARKET: Final = Address(_NAMESPACE + b"\x00\x12")
+"""Private data sets, their requests and the locked prices, from the fork ``data`` on."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,

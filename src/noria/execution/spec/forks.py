@@ -19,6 +19,7 @@ from noria.execution.system_contracts import (
     CHAIN_HUB,
     CONSENSUS,
     COURT,
+    DATA_MARKET,
     GATEWAY,
     JOB_MARKET,
     MEMBERS,
@@ -74,6 +75,9 @@ NATIVE: Final = "native"
 
 APPLICATIONS: Final = "applications"
 """The fork that gives contracts on every chain data, computations, messages and tokens at one address."""
+
+DATA: Final = "data"
+"""The fork that lets researchers pay for answers from private data sets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +143,7 @@ FORKS: Final = {
         },
         precompiles=("execute.letters",),
     ),
+    DATA: Fork(contracts={DATA_MARKET: "DataMarket", REWARD_POOL: "RewardPool.data"}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 

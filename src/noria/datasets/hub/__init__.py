@@ -1,0 +1,1 @@
+"""The bindings of `DataMarket`: its calls and its views."""
