@@ -79,8 +79,10 @@ class Script:
     seeding: str = ""
     libraries: tuple[str, ...] = ()
 
-    def function(self, name: str, home: str = "") -> ScriptFunction:
+    def function(self, name: str, home: str = "", *, allows_nan: bool = False) -> ScriptFunction:
         """Select the top-level function that units call. `home` precedes each module's ``__file__``.
+
+        With `allows_nan`, the result may hold the words ``NaN`` and ``Infinity``, which are not JSON.
 
         Raises
         ------
@@ -106,7 +108,7 @@ class Script:
         steps: tuple[container.Step, ...] = (
             (container.IMPORT, "functools", "partial"),
             (container.MODULE, _HOME, "<noria>"),
-            _runner_step(1),
+            _runner_step(1, allows_nan),
             (container.CALL, encode_with_refs((StepRef(0), (StepRef(2), *target), {}), "arguments")),
         )
         if any(USES_SYSTEM.search(text) for _, text in self.sources.values()):
@@ -327,7 +329,8 @@ def _call_steps(
     )
 
 
-def _runner_step(home: int) -> container.Step:
+def _runner_step(home: int, allows_nan: bool) -> container.Step:
     """Return the step that defines `script_guest.call` from its source."""
     lines, line = inspect.getsourcelines(script_guest.call)
-    return (container.FUNCTION, home, "call", "call", "call", "<noria>", line, "".join(lines), (), ())
+    text = "".join(lines).replace("allow_nan=False", f"allow_nan={allows_nan}")
+    return (container.FUNCTION, home, "call", "call", "call", "<noria>", line, text, (), ())

@@ -13,7 +13,15 @@ class SandboxWarning(RuntimeWarning):
 
 
 def without_notices(data: bytes) -> bytes:
-    """Warn of each notice before an untrusted encoded value, and return that value.
+    """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`."""
+    notices, value = split_notices(data)
+    for notice in notices:
+        warnings.warn(notice, SandboxWarning, stacklevel=1)
+    return value
+
+
+def split_notices(data: bytes) -> tuple[list[str], bytes]:
+    """Return the printable notices before an untrusted encoded value, and that value.
 
     Raises
     ------
@@ -21,14 +29,11 @@ def without_notices(data: bytes) -> bytes:
         If the notices are too long or too many.
     """
     if data[:1] != MARK:
-        return data
+        return [], data
     end = 5 + int.from_bytes(data[1:5], "big")
     if end > min(len(data), 8 * COUNT_MAX * LENGTH_MAX):
         raise MalformedValue("malformed result: its warnings are too long")
     texts = data[5:end].decode(errors="replace").split("\0")
     if len(texts) > COUNT_MAX:
         raise MalformedValue(f"malformed result: more than {COUNT_MAX} warnings")
-    for text in texts:
-        shown = "".join(c if c.isprintable() else " " for c in text[:LENGTH_MAX])
-        warnings.warn(shown, SandboxWarning, stacklevel=1)
-    return data[end:]
+    return ["".join(c if c.isprintable() else " " for c in text[:LENGTH_MAX]) for text in texts], data[end:]

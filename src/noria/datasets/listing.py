@@ -1,0 +1,117 @@
+"""The ``.dataset`` file: a data set's public values and its sample, as JSON. A stranger has written it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final, Literal
+
+import msgspec
+
+from noria.client.files.snapshot import RESERVED
+from noria.datasets.errors import DataError
+from noria.primitives.disk.files import write_atomically
+from noria.primitives.hashes import blake3
+from noria.primitives.text import as_utf8
+from noria.work.files.manifest import FILES_MAX
+from noria.work.files.paths import InvalidPath, check_paths
+
+if TYPE_CHECKING:
+    from noria.datasets.hub.views import Published
+
+SAMPLE_BYTES_MAX: Final = 16 << 20
+FILE_BYTES_MAX: Final = 32 << 20
+
+_Hash = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+
+
+class BadListing(DataError):
+    """A ``.dataset`` file is malformed or unsafe, or differs from the chain."""
+
+
+class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What a researcher knows of a data set. The chain holds its current price.
+
+    Attributes
+    ----------
+    chain
+        The chain's genesis root.
+    sample
+        The sample's files, by the names that a script opens.
+    """
+
+    name: Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9_-]{0,39}\Z")]
+    chain: _Hash
+    owner: Annotated[bytes, msgspec.Meta(min_length=20, max_length=20)]
+    data_hash: _Hash
+    key: _Hash
+    result_bytes: Annotated[int, msgspec.Meta(ge=1, le=64 << 10)]
+    sample: Annotated[dict[str, bytes], msgspec.Meta(min_length=1, max_length=FILES_MAX)]
+    format: Literal[1] = 1
+
+    @property
+    def note(self) -> str:
+        """The data set's note on chain: its name, and a hash that covers the whole listing."""
+        return f"{self.name} {blake3(msgspec.json.encode(self, order='deterministic')).hex()}"
+
+    def check(self, chain: bytes, published: Published | None) -> Published:
+        """Return the data set that this chain shows under the listing's id, or raise `BadListing`."""
+        if chain != self.chain:
+            raise BadListing(
+                f"the data set {self.name} is on another chain: name one of its nodes with --node"
+            )
+        if published is None or published.note != self.note:
+            raise BadListing(
+                f"the chain has no data set {self.name} like this: ask its owner for the file again"
+            )
+        return published
+
+    def write_sample(self, folder: Path) -> None:
+        """Write the sample's files into an empty folder, or raise `OSError`."""
+        for name, data in self.sample.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            with (folder / name).open("xb") as file:
+                file.write(data)
+
+
+def write_listing(path: Path, listing: Listing) -> None:
+    """Write a ``.dataset`` file, or raise `OSError`."""
+    write_atomically(path, msgspec.json.format(msgspec.json.encode(listing)) + b"\n", sync="file")
+
+
+def read_listing(path: Path) -> Listing:
+    """Read a ``.dataset`` file, or raise `BadListing`."""
+    try:
+        if not path.is_file():
+            raise BadListing(f"{path} is not a file: name the .dataset file that the owner has shared")
+        with path.open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise BadListing(f"cannot read {path}: {error.strerror}") from None
+    try:
+        if len(data) > FILE_BYTES_MAX:
+            raise ValueError("it is too long")
+        listing = msgspec.json.decode(as_utf8(data), type=Listing)
+        check_names(listing.sample)
+    except (ValueError, RecursionError, DataError) as error:
+        raise BadListing(
+            f"{path} is no valid .dataset file ({str(error)!a:.300}): ask its owner for it, or upgrade Noria"
+        ) from None
+    return listing
+
+
+def check_names(names: Iterable[str]) -> None:
+    """Raise `DataError` unless files can have these paths, both in a sandbox and below a folder."""
+    paths = sorted(name.encode(errors="surrogatepass") for name in names)
+    try:
+        check_paths(paths, 2 * FILES_MAX)
+        for path in paths:
+            parts = path.decode().split("/")
+            if parts[0] in RESERVED or len(parts) > 32 or len(path) > 1000:
+                raise InvalidPath(path, "is too long, or starts with a name that the sandbox uses")
+            if not all(
+                part.isprintable() and part[:1] not in ("", ".") and "\\" not in part for part in parts
+            ):
+                raise InvalidPath(path, "has a hidden name, a backslash or a control character")
+    except InvalidPath as error:
+        raise DataError(f"{error}: the file needs another name") from None

@@ -1,0 +1,230 @@
+"""Run an approved script on a data set. Only a short JSON result can leave; all else goes to the log."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import tempfile
+import threading
+import warnings
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from noria.client.errors import failure
+from noria.client.files.errors import FileChanged
+from noria.client.files.snapshot import Snapshot, hash_trees
+from noria.client.network_executor import Executor
+from noria.client.random_streams import RandomStreams
+from noria.client.wallet import Wallet
+from noria.datasets.errors import DataError
+from noria.datasets.scripts import BadScript
+from noria.market.enclaves.rule import EnclaveRule
+from noria.market.requester.errors import NoEnclave, NoMiners
+from noria.primitives.hashes import blake3
+from noria.primitives.types import Hash32
+from noria.work import workers
+from noria.work.capture.scripts import ScriptError, read_script
+from noria.work.file_setup import with_file_setup
+from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder
+from noria.work.files.output import stdout_of
+from noria.work.files.source import FolderSource
+from noria.work.folders import compiled_folder
+from noria.work.functions import CannotTravel
+from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
+from noria.work.guest.decoder import decode
+from noria.work.receipts import Status
+from noria.work.results.decode import has_raised, printable
+from noria.work.results.notices import split_notices
+from noria.work.runtimes import ensure_installed
+
+_CONSTANTS: Final = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
+"""JSON has no such numbers. A failure would cost the researcher a price for one empty group."""
+_WARNINGS: Final = threading.Lock()
+
+
+class RunFailed(DataError):
+    """A machine has failed, and not the script. See `Outcome` for the attributes."""
+
+    enclaves: tuple[str, ...] = ()
+    cost: int = 0
+
+
+class NoEnclaveYet(RunFailed):
+    """No acceptable enclave has taken the job."""
+
+
+@dataclass(frozen=True, slots=True)
+class Enclaves:
+    """The options of `noria.Executor` for the confidential job of one run. `budget` is in wei."""
+
+    rule: EnclaveRule
+    budget: int
+    node: str | None = None
+    wallet: Wallet | None = None
+    patience: float = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What a script did. Only `result` may leave the owner: the rest is as secret as the data.
+
+    Attributes
+    ----------
+    result
+        Compact JSON in UTF-8; None if the script has failed.
+    log
+        The printed text, the warnings and the reason of a failure, without control characters.
+    warnings
+        Why the result may differ from one outside the sandbox.
+    enclaves, cost
+        The miners whose enclaves received the job's key, and their price in wei.
+    """
+
+    result: bytes | None
+    log: str
+    fuel: int
+    warnings: tuple[str, ...] = ()
+    enclaves: tuple[str, ...] = ()
+    cost: int = 0
+
+
+def read_folder(folder: Path, salt: bytes | None = None) -> FolderSource:
+    """Hash the files that a script gets, or raise `DataError`. The salt is no file, and random by default."""
+    try:
+        names = [Path(path.name) for path in folder.iterdir() if not path.name.startswith(".")]
+        snapshot = Snapshot(names, folder.resolve(), FOLDER_BYTES_MAX)
+        hash_trees(snapshot.shared.values(), lambda _done, _total: None)
+        source = snapshot.source({})
+    except (OSError, ValueError, CannotTravel, FileChanged) as error:
+        raise DataError(f"cannot use the files in {folder}: {error}") from None
+    return replace(source, folder=Folder(source.folder.entries, salt=salt or secrets.token_bytes(32)))
+
+
+def data_hash(source: FolderSource) -> Hash32:
+    """Return the public name of a salted folder. Its id stays secret, because it seeds random numbers."""
+    return blake3(b"noria/data/folder/1" + source.folder.id)
+
+
+def run_script(
+    script: bytes,
+    arguments: Mapping[str, Any],
+    source: FolderSource,
+    *,
+    result_bytes: int,
+    fuel: int,
+    enclaves: Enclaves | None = None,
+) -> Outcome:
+    """Call ``main`` of an approvable script once, in this machine's sandbox or in `enclaves`.
+
+    Equal scripts and arguments draw equal random numbers from one folder, wherever they run.
+
+    Raises
+    ------
+    BadScript
+        If the script cannot be sent.
+    RunFailed
+        If the script did not run to its end, for a reason other than its own.
+    """
+    runtime, archive, notices = _prepare(script, arguments, source)
+    conclude = partial(_conclude, result_bytes, notices)
+    if enclaves is not None:
+        return _run_in_enclaves(runtime, archive, source, fuel, conclude, enclaves)
+    try:
+        installed = ensure_installed(runtime)
+        with workers.WorkerPool(1, cache=compiled_folder()) as pool:
+            program = workers.ProgramSource(installed.program_id, installed.path)
+            ended = pool.submit(program, with_file_setup(archive), fuel, folder=source).result()
+    except Exception as error:
+        raise RunFailed(f"this machine cannot run the script: {error}") from error
+    return conclude(replace(ended, output=stdout_of(ended.output)))
+
+
+def _prepare(
+    script: bytes, arguments: Mapping[str, Any], source: FolderSource
+) -> tuple[str, bytes, list[str]]:
+    """Return the runtime, the unit's input and the warnings about the source text."""
+    with _WARNINGS, warnings.catch_warnings(record=True) as caught, tempfile.TemporaryDirectory() as empty:
+        warnings.simplefilter("always")
+        # `read_script` would send along the files that lie beside a script.
+        (path := Path(empty, "script.py")).write_bytes(script)
+        try:
+            main = read_script(path).function("main", allows_nan=True)
+        except ScriptError as error:
+            raise BadScript(str(error)) from None
+        call = main.call((), dict(sorted(arguments.items())))
+    key = RandomStreams(int.from_bytes(source.folder.id)).key(main.part + call, 0)
+    return main.runtime, main.keyed(call, key), [str(each.message) for each in caught]
+
+
+def _run_in_enclaves(
+    runtime: str, archive: bytes, source: FolderSource, fuel: int, conclude: partial[Outcome], job: Enclaves
+) -> Outcome:
+    try:
+        executor = Executor(
+            job.budget,
+            node=job.node,
+            wallet=job.wallet,
+            patience=job.patience,
+            confidential=job.rule,
+            runtime=runtime,
+            fuel_limit=fuel,
+            progress=False,
+            title="private data",
+        )
+    except Exception as error:
+        raise RunFailed(f"cannot order an enclave: {error}") from error
+    with executor:
+        executor._files.fix(source)
+        future = executor.submit_archive("main", archive, conclude)
+        problem = future.exception()
+    view = executor.stats()
+    keyed, cost = tuple(place.miner for place in view.places if place.ordered), int(view.spent)
+    if problem is None:
+        return replace(future.result(), enclaves=keyed, cost=cost)
+    kind = NoEnclaveYet if isinstance(problem, NoEnclave | NoMiners) else RunFailed
+    failed = kind(f"no enclave has run the script: {problem}")
+    failed.enclaves, failed.cost = keyed, cost
+    raise failed from problem
+
+
+def _conclude(result_bytes: int, notices: list[str], ended: workers.Outcome) -> Outcome:
+    """Read a unit's output, all of which the script may have forged. This builds none of its objects."""
+    result, reason, body = None, "", ended.output[len(OUTPUT_MAGIC) + 1 :]
+    try:
+        if ended.status != Status.OK:
+            reason = str(failure("main", ended.status, ended.fuel, ended.seconds, ended.log))
+        elif has_raised(ended.output):
+            reason = parse_raised(body).traceback
+        elif not ended.output.startswith(OUTPUT_MAGIC + b"V"):
+            reason = "the script wrote to file descriptor 1: use print"
+        else:
+            more, body = split_notices(body)
+            notices = [*notices, *more]
+            result = _compact(body, result_bytes)
+    except (ValueError, TypeError, RecursionError) as error:
+        reason = f"the result cannot leave: {error}"
+    lines = [ended.log.decode(errors="replace"), *(f"warning: {text}" for text in notices), reason]
+    log = printable("\n".join(line.rstrip("\n") for line in lines if line))
+    return Outcome(result, log, ended.fuel, tuple(notices))
+
+
+def _compact(body: bytes, result_bytes: int) -> bytes:
+    """Write the script's JSON anew, so that nothing but a value leaves."""
+    size = f"more than {result_bytes:,}"
+    # The sandbox writes spaces and escapes, which at most triple the length.
+    if len(body) <= 4 * result_bytes + 64:
+        value = json.loads(decode(body), parse_constant=_CONSTANTS.get, object_pairs_hook=_unique)
+        result = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+        if len(result) <= result_bytes:
+            return result
+        size = f"{len(result):,}"
+    raise ValueError(f"it has {size} bytes as JSON, and the limit is {result_bytes:,}: return less")
+
+
+def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(found := dict(pairs)) < len(pairs):
+        raise ValueError('two keys, such as 1 and "1", are equal in JSON: rename one')
+    return found
