@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar
@@ -267,6 +267,28 @@ class Database:
         where = f"WHERE state IN ({', '.join('?' * len(states))})" if states else ""
         rows = self._execute(f"SELECT * FROM entries {where} ORDER BY time, request + 0", states)
         return [_build(Entry, row) for row in rows]
+
+    def last_entry(self) -> Entry | None:
+        """Return the entry with the highest number."""
+        row = self._execute("SELECT * FROM entries ORDER BY request + 0 DESC LIMIT 1").fetchone()
+        return None if row is None else _build(Entry, row)
+
+    def ignored(self, deadline: float) -> Iterator[Entry]:
+        """Yield the ignored entries with a later deadline, one at a time. The caller may change them."""
+        query = "SELECT rowid, * FROM entries WHERE state = 'ignored' AND rowid > ? AND deadline > ? "
+        after = 0
+        while row := self._execute(query + "ORDER BY rowid LIMIT 1", (after, deadline)).fetchone():
+            after = row[0]
+            yield _build(Entry, row)
+
+    def refusals(self, account: bytes, since: float) -> int:
+        """Count the refusals of an account's requests that arrived after this time."""
+        where = "state IN ('refusing', 'refused') AND asker = ? AND time > ?"
+        return int(self._first(f"SELECT count(*) FROM entries WHERE {where}", account, since))
+
+    def version(self) -> int:
+        """Return a positive number that changes whenever another process has written."""
+        return int(self._first("PRAGMA data_version"))
 
     def _first(self, query: str, *values: object) -> Any:
         row = self._execute(query, values).fetchone()
