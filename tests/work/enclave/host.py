@@ -1,10 +1,12 @@
 """The host of an enclave worker, and a small program that does what its input says."""
 
+import re
 import socket
 import struct
 import subprocess
 import time
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -46,10 +48,16 @@ def sealed(key, *parts, fuel=FUEL):
     return b"".join(key.seal_unit(parts, fuel))
 
 
+def sealed_with(key, source, data, fuel=FUEL):
+    parts = [key.seal_folder(source)]
+    parts.append(key.seal_part(data, parts))
+    return b"".join([*parts, key.closing_part(parts, fuel)])
+
+
 @contextmanager
 def refused(reason):
     with pytest.raises(EnclaveRefused) as caught:
-        yield
+        yield caught
     assert caught.value.reason == reason
 
 
@@ -57,14 +65,21 @@ def receive(channel):
     return channel.receive(time.monotonic() + PATIENCE)
 
 
+def address_bytes(host, field):
+    status = Path(f"/proc/{host.process.pid}/status").read_text()
+    return int(re.search(rf"{field}:\s*(\d+) kB", status)[1]) << 10
+
+
 class Host:
     """A worker process with a pool. Two ordinary files stand for the quote service."""
 
-    def __init__(self, folder, program, cache, *, units=2, command=None):
+    def __init__(self, folder, program, cache, *, units=2, command=None, more=()):
         self.folder, self.program = folder, program
         (folder / "user_report_data").touch()
         (folder / "quote").write_bytes(b"quote")
-        self.command = command or simulated_command(folder, units, program.path, cache)
+        self.command = command or simulated_command(
+            folder, units, program.path, cache, *(p.path for p in more)
+        )
         self.start()
         self.pool = EnclavePool(units, lambda: self.port)
 

@@ -31,6 +31,14 @@ def padded(data):
     return (len(data).to_bytes(8) + data).ljust((length + mask) & ~mask, b"\0")
 
 
+def packed(manifest, chunks):
+    return len(manifest).to_bytes(4) + manifest + b"".join(chunks)
+
+
+def folder_text(data):
+    return b"\1" + padded(data)[1:]
+
+
 def part(secret, text, aad, part_id=None):
     part_id = part_id or os.urandom(16)
     body = encrypt(derive(secret, b"part" + part_id), text, aad)

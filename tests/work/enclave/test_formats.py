@@ -7,7 +7,7 @@ from eth_keys.datatypes import Signature
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from noria._core import FUEL_MAX
+from noria._core import FUEL_MAX, hpke_open, hpke_public, hpke_seal
 from noria.attestation.identities import report_data
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.work import sealing
@@ -65,6 +65,29 @@ def test_the_reference_opens_a_wrapped_key():
     wrapped = KEY.wrap(private.public_key().public_bytes_raw(), **RECIPIENT)
     assert len(wrapped) == sealing.WRAPPED_KEY_BYTES
     assert reference.hpke_open(private, reference.key_info(**RECIPIENT), wrapped) == KEY.secret
+
+
+@given(st.binary(min_size=32, max_size=32), st.binary(), st.binary())
+def test_hpke_agrees_with_the_reference(secret, info, text):
+    private, public = X25519PrivateKey.from_private_bytes(secret), hpke_public(secret)
+    assert public == private.public_key().public_bytes_raw()
+    assert reference.hpke_open(private, info, hpke_seal(public, info, text)) == text
+    assert hpke_open(secret, info, reference.hpke_seal(public, info, text)) == text
+
+
+def test_hpke_refuses_other_keys_contexts_and_bytes():
+    message = hpke_seal(hpke_public(UNIT), b"info", b"text")
+    for arguments in [
+        (KEY.secret, b"info", message),
+        (UNIT, b"other", message),
+        *((UNIT, b"info", data) for data in (message[::-1], *(message[:end] for end in range(len(message))))),
+    ]:
+        with pytest.raises(ValueError, match="does not open"):
+            hpke_open(*arguments)
+    with pytest.raises(ValueError, match="X25519"):
+        hpke_seal(bytes(32), b"", b"")
+    with pytest.raises(ValueError, match="32 bytes"):
+        hpke_public(b"short")
 
 
 @pytest.mark.parametrize("seal_key", [b"", bytes(32), b"\1" + bytes(31), b"k" * 33])

@@ -1,21 +1,14 @@
 """The worker fits in the memory of an image. An enclave counts every mapping, whether it is used or not."""
 
-import re
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
 from noria.enclave.image import UNIT_BYTES
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Frame
-from tests.work.enclave.host import PUPPET, Host, receive, script, sealed
+from tests.work.enclave.host import PUPPET, Host, address_bytes, receive, script, sealed
 from tests.work.modules import place
-
-
-def address_bytes(host, field):
-    status = Path(f"/proc/{host.process.pid}/status").read_text()
-    return int(re.search(rf"{field}:\s*(\d+) kB", status)[1]) << 10
 
 
 @pytest.mark.long

@@ -1,15 +1,19 @@
 """Python functions in an enclave: what the requester gets, and what the host sees."""
 
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from noria._core import Sandbox
+from noria.work.file_setup import with_file_setup
+from noria.work.files.output import split_output
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture, decode_result
 from noria.work.workers import ProgramSource
 from tests.client.runtime import python_runtime
-from tests.work.enclave.host import FUEL, Host, sealed
+from tests.work.enclave.host import FUEL, Host, sealed, sealed_with
+from tests.work.files.folders import source_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # The first test may compile the runtime.
 
@@ -83,3 +87,26 @@ def test_random_numbers_repeat_only_for_the_same_sealed_unit(host, key, ordinary
     assert (
         len({host.output(key, archive), host.output(key, archive), ordinary.run(archive, FUEL).output}) == 3
     )
+
+
+def shout():
+    Path("loud").write_bytes(Path("ward/records").read_bytes().upper())
+    return draw()
+
+
+def test_a_unit_reads_its_sealed_folder_and_returns_its_changes_sealed(host, key, ordinary, tmp_path):
+    content = b"marked record 01" * 1000
+    source = source_of(tmp_path, {"ward/records": content, "unchanged": content[:5000]})
+    archive = with_file_setup(capture(shout).call().archive)
+    draws = set()
+    for _ in range(2):
+        unit = sealed_with(key, source, archive)
+        done, again = host.run(unit), ordinary.run(unit, FUEL, key.secret)
+        assert (done.output, done.log, done.fuel) == (again.output, again.log, again.fuel)
+        stdout, files = split_output(key.unseal_output(host.unit_id(unit), done.output))
+        assert files == {"loud": content.upper()}
+        draws.add(decode_result(stdout))
+        seen = unit + done.output + done.log
+        for secret in (b"marked", b"MARKED", b"ward/records", source.folder.id, *source.folder.chunks):
+            assert secret not in seen
+    assert len(draws) == 2
