@@ -125,15 +125,19 @@ class Tap:
 class EnclaveWorld:
     """A chain and its miners. Replace `host` to make them hostile; `forward` is the honest behaviour."""
 
-    def __init__(self, folder: Path, has_fork: bool = True, change_spec=lambda spec: spec) -> None:
+    def __init__(
+        self, folder: Path, has_fork: bool = True, change_spec=lambda spec: spec, science=None
+    ) -> None:
         self.folder, self.runtime = folder, python_runtime()
-        spec = replace(market_spec(), programs=(self.runtime.program_id,))
+        self.science, runtimes = science, [self.runtime, *filter(None, [science])]
+        self.programs = {each.program_id: each.path for each in runtimes}
+        spec = replace(market_spec(), programs=tuple(self.programs))
         if has_fork:
             spec = replace(spec, forks=((ENCLAVES, 0),), simulated_enclaves=True)
         self.market = Market.start(folder / "chain", change_spec(spec))
         self.market.network.extend(slot=int(time.time() - GENESIS_SECONDS) // spec.parameters.slot_seconds)
         self.access = Access(self.market)
-        self.access.facts = WorldAccess({"python": self.runtime.program_id}).facts
+        self.access.facts = WorldAccess({each.name: each.program_id for each in runtimes}).facts
         self.recent = self.access.block_now(self.market.block)
         self.market.pass_blocks(1)
         offered = self.attestation(UNBONDED)
@@ -169,10 +173,11 @@ class EnclaveWorld:
 
     async def start_miner(self, number: int) -> None:
         key, root, stack = key_of(number), self.access.genesis_root, self.stack
-        folder, programs = self.folder / f"miner-{number}", {self.runtime.program_id: self.runtime.path}
+        folder, programs = self.folder / f"miner-{number}", self.programs
+        science = self.science and self.science.path
         folder.mkdir()
         self.enclaves[number] = await stack.enter_async_context(
-            simulated_enclave(folder, key, root, recent_block=lambda: self.recent)
+            simulated_enclave(folder, key, root, science=science, recent_block=lambda: self.recent)
         )
         journal = await open_journal(folder / "journal.sqlite", root, key.address)
         stack.push_async_callback(journal.close)

@@ -39,3 +39,22 @@ def draw(fuel):
 
 def draw_from(seed):
     return random.Random(seed).random()
+
+
+def copy_record(source, target):
+    with open(source) as file, open(target, "w") as copy:  # noqa: PTH123
+        copy.write(record := file.readline().strip())
+    return record
+
+
+def read_record(path):
+    return path.read_text(), [name for name in "abc" if path.with_name(name).exists()]
+
+
+def fit(path):
+    import pandas as pd
+    from sklearn.linear_model import LinearRegression
+
+    table = pd.read_csv(path)
+    table.head(1).to_csv("head.csv", index=False)
+    return LinearRegression().fit(table[["x"]], table["y"])

@@ -11,9 +11,10 @@ from noria.attestation.identities import SIMULATED_CODE
 from noria.attestation.simulator import SimulatedMachine
 from noria.client.job.warnings import NetworkTrouble
 from noria.market.enclaves.verifier import EnclaveVerifier
-from noria.market.messages import Attest
+from noria.market.messages import AskEnclave, Attest
 from noria.market.requester.confidential import enclave_search
 from noria.network.errors import RequestRefused
+from noria.work.runtimes import SCIENCE, pinned
 from tests.cli.command import noria_here
 from tests.client.enclave_world import SIMULATED, UNBONDED, WAIT_SECONDS, Tap, confidential, enclave_world
 from tests.contracts.market import PRICE, REQUESTER
@@ -44,6 +45,8 @@ def offer(world, answers):
 
     async def host(number, request):
         answer = answers.get(number, "malformed: invalid work message")
+        if isinstance(request, AskEnclave):
+            answer = "malformed: invalid work message"
         if isinstance(answer, str):
             raise RequestRefused(answer)
         return answer
@@ -55,7 +58,7 @@ def refusal(world, **options):
     """Return the error of a job, which must have sent nothing but requests for attestations."""
     with confidential(**options) as executor, pytest.raises(NoEnclave) as error:
         executor.submit(len, "secret").result(WAIT_SECONDS)
-    assert all(isinstance(request, Attest) for _, request in world.requests)
+    assert all(isinstance(request, Attest | AskEnclave) for _, request in world.requests)
     assert world.run(world.access.nonce(address(REQUESTER))) == 0
     return str(error.value)
 
@@ -169,3 +172,9 @@ def test_the_list_shows_offers_and_the_verdict_of_a_rule(world, capsys, tmp_path
         (False, True)
     ]
     assert answer["without_enclave"] == 2
+
+
+def test_an_enclave_without_the_runtime_is_not_chosen(world):
+    offer(world, {1: world.attestation(1)})
+    with pytest.raises(NoEnclave, match=r"1 lacks the runtime.*no python-science.*--science"):
+        choose(world, program=pinned(SCIENCE).program_id)

@@ -24,7 +24,6 @@ from noria.work.workers import ProgramSource
 from tests.client import science_tasks as tasks
 from tests.client.network_world import UNIT_FUEL_MAX, executor, world
 from tests.client.runtime import python_runtime
-from tests.client.test_enclave_rule import SIMULATED
 from tests.market.requester.fakes import Behaviour, FakeMiner
 
 pytestmark = pytest.mark.slow
@@ -218,13 +217,3 @@ def test_other_miners_take_over(plain):
     plain.miners[0].behaviour.pinned = False
     with executor() as made:
         assert list(made.map(abs, range(8), chunksize=1)) == list(range(8))
-
-
-@pytest.mark.filterwarnings("ignore::noria.client.job.warnings.SimulatedEnclaves")
-def test_a_confidential_job_refuses_science(plain):
-    with pytest.raises(ValueError, match="enclaves do not have"):
-        executor(runtime=SCIENCE, confidential=SIMULATED)
-    with executor(runtime=None, confidential=SIMULATED) as made:
-        with pytest.raises(CannotTravel, match="enclaves do not have"):
-            made.submit(len, np.ones(3))
-        assert made.job.state == "new"

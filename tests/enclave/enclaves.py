@@ -35,12 +35,15 @@ async def simulated_enclave(
     *,
     module: Path | None = None,
     pccs: str | None = None,
+    science: Path | None = None,
     waits: bool = True,
     **changes: Any,
 ) -> AsyncIterator[EnclaveSupervisor]:
     """Run an enclave for `module`, by default Python. `changes` are arguments of the supervisor."""
     cache = folder / "compiled" if module else compiled_folder()
-    host = SimulatedHost(folder / "enclave", miner.address, 1, module or installed().path, cache, pccs)
+    host = SimulatedHost(
+        folder / "enclave", miner.address, 1, module or installed().path, cache, pccs, science
+    )
     usual = {"recent_block": lambda: BLOCK, "is_canonical": lambda block: True, "report": print}
     async with EnclaveSupervisor(host, miner, genesis_root, **usual | changes) as enclave:
         if waits:

@@ -20,7 +20,7 @@ AESM = "var/run/aesmd/aesm.socket"
 
 RENDER = r"""
 if [ "$1" = --no-check ]; then echo "folder = '$home/gramine'"; exit; fi
-while [ $# -gt 2 ]; do pair=${1#-D}; edits="$edits s/{{ ${pair%=*} }}/${pair#*=}/;"; shift; done
+while [ $# -gt 2 ]; do pair=${1#-D}; edits="$edits s|{{ ${pair%=*} }}|${pair#*=}|;"; shift; done
 sed "$edits" "$1" > "$2"
 """
 SIGN = """
@@ -89,9 +89,11 @@ class SgxMachine:
     def read(self):
         return Machine.read(self.root)
 
-    def build(self, *sizes, folder=None):
+    def build(self, *sizes, folder=None, science=None):
         folder = folder or image_folder()
-        return build_images(self.worker, self.runtime, Gramine.find(), folder, sizes or [2], ignore_progress)
+        return build_images(
+            self.worker, self.runtime, Gramine.find(), folder, sizes or [2], ignore_progress, science
+        )
 
 
 def small_runtime(folder):

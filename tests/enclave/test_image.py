@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 
 from noria.attestation.identities import code_id
+from noria.enclave.hosts import SgxHost
 from noria.enclave.image import SIZES_GIB, Image, Launch, image_folder, load_images
 from noria.enclave.image_build import build_images
 from noria.enclave.image_tools import EnclaveUnavailable, Gramine, run_tool
 from noria.enclave.machine import choose_image, plan_launch
 from noria.enclave.process import WorkerCommand, running_worker
+from noria.work.runtimes import SCIENCE, pinned
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.enclave.sgx_machine import SgxMachine, ignore_progress, small_runtime
 
@@ -50,6 +52,23 @@ def test_the_manifests_let_the_host_choose_nothing(sgx):
         assert loader["insecure__disable_aslr"] == (image.size_gib == 2)
         assert settings["cpu_features"] == {"amx": "disabled"}
         assert "file:/" not in text
+
+
+def test_an_image_with_science_gives_it_the_room_of_one_unit(sgx, capsys):
+    plain = sgx.build(8)[0]
+    science = replace(sgx.runtime, name=SCIENCE, program_id=pinned(SCIENCE).program_id)
+    images = sgx.build(8, 32, science=science)
+    assert [image.units for image in images] == [4, 20]
+    assert images[0].code != plain.code
+    words = tomllib.loads((images[0].folder / "noria-8g.manifest.sgx").read_text())["loader"]["argv"]
+    assert "--compiled /python.compiled --compiled /science.compiled --units 4" in " ".join(words)
+    assert (images[0].folder / "root/science.compiled").is_file()
+    assert SgxHost(plan_launch(1, sgx.read()), "").programs == (sgx.runtime.program_id, science.program_id)
+    assert_one_line_error(
+        noria_here(capsys, "enclave", "build", "--science", "--size", "2"), 2, "from 8, 32, 128"
+    )
+    with pytest.raises(EnclaveUnavailable, match="another Python runtime"):
+        sgx.build(8, science=replace(science, program_id=bytes(32)))
 
 
 def test_the_image_has_gramines_libc_and_no_key(sgx):

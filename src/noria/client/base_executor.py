@@ -15,6 +15,7 @@ from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.client.estimates.local import Estimate
 from noria.client.estimates.network import NetworkEstimate
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.job.corrections import Corrections, Corrector, Origin
 from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
@@ -25,12 +26,14 @@ from noria.client.job.warnings import CallRetried, ResultsCorrected, SimulatedEn
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.returned_objects import second_input
-from noria.market.requester.confidential.sealed_units import open_result, seal_input
+from noria.market.requester.confidential.sealed_units import SealedFolders, open_result, seal_input
 from noria.market.requester.units import Part, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import FUEL_MAX
 from noria.work.file_setup import with_file_setup
+from noria.work.files.source import ChunkUnavailable
+from noria.work.sealing import JobKey
 
 FUEL_LIMIT_LONG: Final = FUEL_MAX
 """Highest fuel limit for calls that exceed their first limits; equals `LocalExecutor`'s default."""
@@ -84,6 +87,8 @@ class BaseExecutor:
         self._warned: set[str] = set()
         output = files.output
         self.job_thread = JobThread(settings, lambda: output is not None and output.is_full)
+        key = self.job_thread.job_key
+        self._folders = None if key is None else SealedFolders(key)
         self._lifetime = JobLifetime(self.job_thread, files, console)
         self.calls = self._lifetime.calls
         if settings.choice.audit:
@@ -143,7 +148,7 @@ class BaseExecutor:
             future, parts = make()
             key, closing = self.job_thread.job_key, None
             if key is not None:
-                parts, closing = seal_input(key, parts)
+                parts, closing = self._sealed(key, parts, future.unit_files)
             limit = self._fuel_limit or self._weight_limit
             long_limit = FUEL_LIMIT_LONG if may_grow and self._fuel_limit is None else None
             lowered = 0 if offset is None else offset(limit)
@@ -196,7 +201,7 @@ class BaseExecutor:
                     self._warn_of_retry(attempts[-1], is_second=len(attempts) > 1)
 
             def queue(repeat: Callable[..., None], before: VerifiedResult | None = None) -> None:
-                folder = future.unit_files.source
+                folder = future.unit_files.source if key is None else None
                 is_audited = self.job_thread.settings.choice.audit
                 # No audit corrects the first attempt, so its error must not become the call's.
                 may_revert = not is_audited and before and before.folder is None and folder is not None
@@ -233,6 +238,19 @@ class BaseExecutor:
             raise
         self.calls.track(future, calls)
         return future
+
+    def _sealed(
+        self, key: JobKey, parts: tuple[Part, ...], files: UnitFiles
+    ) -> tuple[tuple[Part, ...], Callable[[int], Part]]:
+        """Seal an input together with its folder, of which the job then knows nothing."""
+        if files.source is None:
+            return seal_input(key, parts)
+        assert self._folders is not None
+        try:
+            folder = self._folders.part(files.source)
+        except ChunkUnavailable as error:
+            raise in_users_terms(error) from None
+        return seal_input(key, _with_file_setup(parts) if files.is_python else parts, folder)
 
     def priced(self, local: Estimate) -> NetworkEstimate:
         """Add this job's price, verification and workers to the measurements of a sample."""
@@ -276,6 +294,8 @@ class BaseExecutor:
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls and close the job when the submitted calls have ended."""
         self._lifetime.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        if wait and self._folders is not None:
+            self._folders.clear()
         if wait and not self._is_concluded:
             self._is_concluded = True
             self._conclude(is_interrupted=stop_running)

@@ -94,11 +94,13 @@ class ProgramExecutor:
         output: AnyPath | None = None,
         **options: Unpack[JobOptions],
     ) -> None:
-        self._files = ExecutorFiles(files, output, is_confidential=options.get("confidential") is not None)
+        is_confidential = options.get("confidential") is not None
+        self._files = ExecutorFiles(files, output, is_confidential=is_confidential)
         console = console_for(progress)
         self._streams = RandomStreams(options.get("seed"))
         given = given_program(program)
-        self._draws = given.module is None or b"random_get" in given.module
+        # An enclave draws secret numbers, and a limit that depends on the input would give the input away.
+        self._draws = not is_confidential and (given.module is None or b"random_get" in given.module)
         options.setdefault("title", given.name)
         settings = settings_of(
             budget, options, program=given, developer=developer, warns_of_waits=console is None

@@ -85,7 +85,10 @@ class Submissions:
         def drop(dropped: list[G]) -> None:
             self.counter.expect(-sum(len(calls) for _, calls in dropped))
 
-        run = MapRun(start, groups, window, drop, is_lazy=is_lazy)
+        def limit() -> int:
+            return min(window() if callable(window) else window, self.files.window_max)
+
+        run = MapRun(start, groups, limit, drop, is_lazy=is_lazy)
         self._runs.add(run)
         return run.results(timeout)
 

@@ -11,10 +11,12 @@ from noria.attestation.download import download_collateral
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 from noria.enclave.image import Launch
 from noria.enclave.process import WorkerCommand
+from noria.work.ids import ProgramId
 from noria.work.pool.enclave_process import simulated_command
+from noria.work.runtimes import SCIENCE, pinned
 
-COMPILE_SECONDS: Final = 1_800.0
-"""Time limit for the start of a simulated worker. Its first start on a machine compiles Python."""
+COMPILE_SECONDS: Final = 3_600.0
+"""Time limit for the start of a simulated worker. Its first start on a machine compiles its runtimes."""
 
 
 class EnclaveHost(Protocol):
@@ -24,6 +26,8 @@ class EnclaveHost(Protocol):
     ----------
     units
         Number of units that the worker runs in parallel.
+    programs
+        The programs that it runs.
     root
         The root certificate of its quotes.
     starting
@@ -31,6 +35,7 @@ class EnclaveHost(Protocol):
     """
 
     units: int
+    programs: tuple[ProgramId, ...]
     root: bytes
     starting: str
 
@@ -49,6 +54,7 @@ class SgxHost:
 
     def __init__(self, launch: Launch, url: str) -> None:
         self._launch, self._url, self.units = launch, url, launch.units
+        self.programs = _programs(launch.has_science)
 
     @contextmanager
     def prepared(self) -> Iterator[WorkerCommand]:
@@ -74,19 +80,32 @@ class SimulatedHost:
         Units to run in parallel, the program's module and the folder for its machine code.
     url
         A service for collateral. Without one, the simulator issues it.
+    science
+        The module of ``python-science``, if the worker also runs that.
     """
 
     root = TEST_ROOT
     starting = "the worker is starting; on first use it compiles Python, which can take minutes"
 
     def __init__(
-        self, folder: Path, miner: bytes, units: int, module: Path, cache: Path, url: str | None = None
+        self,
+        folder: Path,
+        miner: bytes,
+        units: int,
+        module: Path,
+        cache: Path,
+        url: str | None = None,
+        science: Path | None = None,
     ) -> None:
         from noria.attestation.simulator import SimulatedMachine
 
         self.machine, self.units = SimulatedMachine(seed=miner), units
         self._folder, self._url = folder, url
-        self._command = WorkerCommand(simulated_command(folder, units, module, cache), COMPILE_SECONDS)
+        self.programs = _programs(science is not None)
+        command = simulated_command(folder, units, module, cache, *([science] if science else []))
+        self._command = WorkerCommand(command, COMPILE_SECONDS)
+        if science:
+            self.starting = f"the worker is starting; on first use it compiles {SCIENCE} for 6 minutes"
 
     @contextmanager
     def prepared(self) -> Iterator[WorkerCommand]:
@@ -99,3 +118,7 @@ class SimulatedHost:
     def collateral(self, quote: bytes, *, early: bool = False) -> bytes:
         """Issue or download the collateral."""
         return download_collateral(quote, self._url, early=early) if self._url else self.machine.collateral()
+
+
+def _programs(has_science: bool) -> tuple[ProgramId, ...]:
+    return tuple(pinned(name).program_id for name in ("python", SCIENCE)[: 1 + has_science])

@@ -15,7 +15,7 @@ from noria.enclave.image_tools import EnclaveUnavailable, Gramine
 from noria.primitives.disk.files import sha256_of
 from noria.primitives.types import GIB, MIB
 from noria.work.folders import cache_folder
-from noria.work.runtimes import pinned
+from noria.work.runtimes import SCIENCE, pinned
 
 HARDWARE_NOTICE: Final = "the SGX package has never run on hardware"
 REBUILD: Final = "run `make enclave`"
@@ -26,6 +26,9 @@ SHARED_BYTES: Final = 512 * MIB
 """The enclave memory for Gramine, the image's files, the keys and the oracle's fetches."""
 FILE_BYTES: Final = 160 * MIB
 """The part of `SHARED_BYTES` for the files, most of which is the compiled runtime."""
+SCIENCE_BYTES: Final = UNIT_BYTES
+"""The further memory for the compiled ``python-science``, which takes the place of one unit."""
+SCIENCE_SIZES_GIB: Final = SIZES_GIB[1:]
 RECORD_FILE: Final = "image.json"
 
 # The layout of SIGSTRUCT, the signed description of an enclave that the processor checks.
@@ -44,11 +47,14 @@ class ImageRecord(msgspec.Struct, frozen=True):
         The SHA-256 of `Gramine.pal`.
     files
         The SHA-256 of each file in the folder, by relative path.
+    science
+        The id of ``python-science``; empty if the image lacks it.
     """
 
     program: str
     pal: str
     files: dict[str, str]
+    science: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +64,12 @@ class Image:
     folder: Path
     size_gib: int
     measurement: bytes
+    has_science: bool = False
 
     @property
     def units(self) -> int:
         """The number of units that run at the same time."""
-        return units_in(self.size_gib)
+        return units_in(self.size_gib, self.has_science)
 
     @property
     def code(self) -> bytes:
@@ -82,12 +89,13 @@ class Image:
             "code": f"0x{self.code.hex()}",
             "measurement": f"0x{self.measurement.hex()}",
             "listed": self.listed,
+            "science": self.has_science,
         }
 
 
-def units_in(size_gib: int) -> int:
+def units_in(size_gib: int, has_science: bool = False) -> int:
     """Return the number of units that fit in an enclave."""
-    return (size_gib * GIB - SHARED_BYTES) // UNIT_BYTES
+    return (size_gib * GIB - SHARED_BYTES - SCIENCE_BYTES * has_science) // UNIT_BYTES
 
 
 def manifest_name(size_gib: int) -> str:
@@ -120,10 +128,16 @@ def load_images(folder: Path, gramine: Gramine) -> list[Image]:
         sizes = [size for size in SIZES_GIB if f"{manifest_name(size)}.sig" in record.files]
         if not sizes:
             raise ValueError("it has no signed manifest")
-        images = [Image(folder, size, _measurement(folder / f"{manifest_name(size)}.sig")) for size in sizes]
+        images = [
+            Image(folder, size, _measurement(folder / f"{manifest_name(size)}.sig"), bool(record.science))
+            for size in sizes
+        ]
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise EnclaveUnavailable(f"the enclave image in {folder} is damaged ({error})", REBUILD) from None
-    if record.program != pinned("python").program_id.hex():
+    if record.program != pinned("python").program_id.hex() or record.science not in (
+        "",
+        pinned(SCIENCE).program_id.hex(),
+    ):
         raise EnclaveUnavailable("the enclave image contains another Python runtime", REBUILD)
     if record.pal != sha256_of(gramine.pal):
         remedy = f"install that package, or {REBUILD} and give requesters the new code"
@@ -146,7 +160,7 @@ class Launch:
     ----------
     command, folder, environment
         The arguments, working directory and whole environment of the process.
-    units, code, size_gib
+    units, code, size_gib, has_science
         As in `Image`.
     start_seconds
         How long to wait for the port. The processor adds every page of the enclave before it starts.
@@ -159,6 +173,7 @@ class Launch:
     code: bytes
     size_gib: int
     start_seconds: float
+    has_science: bool = False
 
     @classmethod
     def of(cls, image: Image, gramine: Gramine) -> Launch:
@@ -172,4 +187,5 @@ class Launch:
             code=image.code,
             size_gib=image.size_gib,
             start_seconds=120 + 15 * image.size_gib,
+            has_science=image.has_science,
         )

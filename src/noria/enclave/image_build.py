@@ -19,6 +19,7 @@ from noria.enclave.image import (
     FILE_BYTES,
     REBUILD,
     RECORD_FILE,
+    SCIENCE_BYTES,
     Image,
     ImageRecord,
     load_images,
@@ -44,8 +45,11 @@ def build_images(
     folder: Path,
     sizes_gib: Collection[int],
     progress: Progress,
+    science: Runtime | None = None,
 ) -> list[Image]:
     """Build an image from the ``noria-enclave`` binary. It replaces the one in `folder` once it is complete.
+
+    With `science`, it also runs that runtime, and the sizes must be among `SCIENCE_SIZES_GIB`.
 
     Raises
     ------
@@ -66,20 +70,21 @@ def build_images(
             _copy_executable(library, root / "lib" / library.name)
         _check_glibc(root, gramine)
 
-        progress("compiling the Python runtime", -1)
-        # An empty cache, so that the image contains only code that this worker has generated.
-        source = ("--module", runtime.path, "--cache", scratch / "cache")
-        target = root / "python.compiled"
-        run_tool(binary, *source, "--compile-to", target, timeout_seconds=_STEP_SECONDS, remedy=REBUILD)
-        _check_size(staged)
+        for name, each in (("python", runtime), *([("science", science)] if science else [])):
+            progress(f"compiling the runtime {each.name}", -1)
+            # An empty cache, so that the image contains only code that this worker has generated.
+            source = ("--module", each.path, "--cache", scratch / "cache")
+            target = root / f"{name}.compiled"
+            run_tool(binary, *source, "--compile-to", target, timeout_seconds=_STEP_SECONDS, remedy=REBUILD)
+        _check_size(staged, FILE_BYTES + SCIENCE_BYTES * bool(science))
 
         # The processor requires a signature, but nobody relies on the signer. So the key is discarded.
         key = scratch / "key.pem"
         run_tool("gramine-sgx-gen-private-key", key)
         for size_gib in sorted(set(sizes_gib)):
             progress(f"measuring the enclave of {size_gib} GiB", -1)
-            _sign(staged, size_gib, key)
-        _write_record(staged, runtime, gramine)
+            _sign(staged, size_gib, key, bool(science))
+        _write_record(staged, runtime, science, gramine)
 
         _check_replaceable(folder)
         if folder.exists():
@@ -125,18 +130,19 @@ def _check_glibc(root: Path, gramine: Gramine) -> None:
         raise EnclaveUnavailable(cause, "build in an older system, such as a container with Debian 12")
 
 
-def _check_size(folder: Path) -> None:
+def _check_size(folder: Path, room: int) -> None:
     size = sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
-    if size > FILE_BYTES:
-        cause = f"the image's files have {size // MIB} MiB, but an enclave has room for {FILE_BYTES // MIB}"
+    if size > room:
+        cause = f"the image's files have {size // MIB} MiB, but an enclave has room for {room // MIB}"
         raise EnclaveUnavailable(cause, f"{REBUILD}, which builds the worker without debug information")
 
 
-def _sign(folder: Path, size_gib: int, key: Path) -> None:
-    units = units_in(size_gib)
+def _sign(folder: Path, size_gib: int, key: Path, has_science: bool) -> None:
+    units = units_in(size_gib, has_science)
     values = {
         "size_gib": size_gib,
         "units": units,
+        "science": '"--compiled", "/science.compiled",' * has_science,
         # The worker limits itself to 3 threads for each unit and 20 others.
         "threads": 3 * units + 20 + _SPARE_THREADS,
         "fixed_layout": "true" if units == 1 else "false",
@@ -148,8 +154,10 @@ def _sign(folder: Path, size_gib: int, key: Path) -> None:
     run_tool("gramine-sgx-sign", *files, folder=folder, timeout_seconds=_STEP_SECONDS)
 
 
-def _write_record(folder: Path, runtime: Runtime, gramine: Gramine) -> None:
+def _write_record(folder: Path, runtime: Runtime, science: Runtime | None, gramine: Gramine) -> None:
     paths = sorted(path for path in folder.rglob("*") if path.is_file())
     files = {str(path.relative_to(folder)): sha256_of(path) for path in paths}
-    record = ImageRecord(runtime.program_id.hex(), sha256_of(gramine.pal), files)
+    record = ImageRecord(
+        runtime.program_id.hex(), sha256_of(gramine.pal), files, science.program_id.hex() if science else ""
+    )
     (folder / RECORD_FILE).write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")

@@ -105,6 +105,7 @@ class EnclaveSupervisor:
         self._oldest_block = 0
         self._is_seal_key_lost = False
         self.workers, self.is_simulated = host.units, host.root == TEST_ROOT
+        self.programs, self._started = host.programs, clock()
         self.pool = EnclavePool(host.units, lambda: self.port)
         self.claims: Claims | None = None
         self.problem, self.restarts = "", 0
@@ -146,7 +147,8 @@ class EnclaveSupervisor:
         if self.signer is not None:
             return ""
         if self.port is None:
-            return self.problem or self._host.starting
+            minutes = int(self._clock() - self._started) // 60
+            return self.problem or self._host.starting + f" ({minutes} min so far)" * (minutes > 0)
         if self._recent_block() is None:
             return "the node must catch up before it requests a quote"
         return self.problem or "the node is fetching a quote and its collateral"
@@ -217,6 +219,7 @@ class EnclaveSupervisor:
     async def _run_worker(self) -> None:
         """Run one worker until it fails, and raise the reason."""
         tasks = BackgroundTasks("enclave worker", expected=(Exception,))
+        self._started = self._clock()
         _log.info("enclave_starting", units=self.workers, simulated=self.is_simulated)
         with self._host.prepared() as command:
             async with running_worker(command) as worker:

@@ -256,6 +256,10 @@ class Attest(Message, frozen=True, tag="attest"):
     """Request the evidence for the miner's enclave. Any peer may send it. The response is `Attestation`."""
 
 
+class AskEnclave(Message, frozen=True, tag="ask-enclave"):
+    """Ask what the miner's enclave can run. Any peer may send it. The response is `EnclaveOffer`."""
+
+
 class Hello(Message, frozen=True, tag="hello"):
     """Authenticate this peer for an assignment. The response is `Welcome`.
 
@@ -433,6 +437,12 @@ class Attestation(Message, frozen=True, tag="attestation"):
     signature: Signed
 
 
+class EnclaveOffer(Message, frozen=True, tag="enclave-offer"):
+    """The programs that a miner's enclave runs, with or without a sealed folder. No quote proves it."""
+
+    programs: Annotated[list[Hash], Meta(max_length=16)]
+
+
 def endorsement_digest(quote: bytes) -> Hash32:
     """Return the hash that a miner signs to declare a quote its own."""
     return keccak256(b"noria/endorsement/1" + quote)
@@ -584,10 +594,20 @@ class Followed(Message, frozen=True, tag="followed"):
 
 
 WorkRequest: TypeAlias = (
-    Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow | Native
+    Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow | Native | AskEnclave
 )
 WorkAnswer: TypeAlias = (
-    Quote | Attestation | Welcome | Stored | Ordered | Collected | Piece | ModelList | Followed | NativeOffer
+    Quote
+    | Attestation
+    | Welcome
+    | Stored
+    | Ordered
+    | Collected
+    | Piece
+    | ModelList
+    | Followed
+    | NativeOffer
+    | EnclaveOffer
 )
 
 _ENCODER: Final = msgspec.msgpack.Encoder()

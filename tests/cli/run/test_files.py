@@ -326,5 +326,8 @@ def test_options_that_exclude_files(noria):
     words = ("job", "run", "script.py", "--output-dir", "out")
     assert_one_line_error(noria(*words, "--receipts", "out/receipts"), 2, "holds the --receipts")
     put({"rule.toml": "simulated = true\n"})
-    assert_one_line_error(noria(*words, "--confidential", "rule.toml"), 2, "enclaves have no files")
+    with Path("large").open("wb") as file:
+        file.truncate(61 << 20)
+    sealed = noria(*words, "--confidential", "rule.toml", "--files", "large")
+    assert_one_line_error(sealed, 2, "a confidential call gets at most 60 MiB")
     assert_one_line_error(noria("run", "smollm2", "--prompt", "Hi", *DATA), 2, "a model has no files")

@@ -175,13 +175,16 @@ def test_the_limits_count_shared_files_and_arguments_together(monkeypatch):
         sent(Path("../outside.txt"), files=["data"])
 
 
-def test_a_confidential_job_has_no_files():
-    for options in ({"files": []}, {"output": "results"}):
-        with pytest.raises(CannotTravel, match="confidential"):
-            ExecutorFiles(**options, is_confidential=True)
+def test_a_confidential_call_gets_less_and_is_never_repeated():
     files = ExecutorFiles(is_confidential=True)
-    with pytest.raises(CannotTravel, match="confidential"):
-        files.call("f", ([A],))
+    with Path("large").open("wb") as file:
+        file.truncate(60 << 20)
+    assert files.call("f", (Path("large"),))[2].source.folder.size == 60 << 20
+    assert files.window_max == 17
+    with pytest.raises(CannotTravel, match=r"(?s)confidential call gets at most 60 MiB.*csv\.gz"):
+        files.call("f", (Path("large"), A))
+    with pytest.raises(CannotTravel, match="at most 60 MiB"):
+        ExecutorFiles(["large", A], is_confidential=True)
     assert files.call("f", (Path("gone"),))[2].on_scratch is None
 
 

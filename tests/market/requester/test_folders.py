@@ -583,4 +583,4 @@ async def test_a_confidential_job_sends_no_chunk(make):
         await ended(job.order(b"plain"))
         job.runner._config = replace(job.runner._config, custody=Mock())
         [unit] = await ended(job.order(b"unit", folder=make()))
-    assert ("sends no files" in str(unit.future.exception()), only.uploads) == (True, [])
+    assert ("sends no plain files" in str(unit.future.exception()), only.uploads) == (True, [])

@@ -11,10 +11,10 @@ import typer
 
 from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.help import examples
-from noria.enclave.image import HARDWARE_NOTICE, REBUILD, SIZES_GIB, image_folder
+from noria.enclave.image import HARDWARE_NOTICE, REBUILD, SCIENCE_SIZES_GIB, SIZES_GIB, image_folder
 from noria.enclave.image_build import build_images
 from noria.enclave.image_tools import Gramine
-from noria.work.runtimes import ensure_installed, stderr_progress
+from noria.work.runtimes import SCIENCE, ensure_installed, stderr_progress
 
 EXAMPLES: Final = examples(
     "noria enclave build --worker build/noria-enclave",
@@ -32,6 +32,9 @@ def build(
     output: Annotated[
         Path | None, typer.Option(help="Folder for the image.", show_default="the one that a miner uses")
     ] = None,
+    science: Annotated[
+        bool, typer.Option("--science", help="Include python-science. The enclave then needs at least 8 GiB.")
+    ] = False,
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
 ) -> None:
     """Build the SGX image and print its code ids.
@@ -39,17 +42,18 @@ def build(
     Needs Gramine, but no SGX. The new image replaces the previous one. The SGX package has never run on
     hardware.
     """
-    if wrong := set(size or ()) - set(SIZES_GIB):
-        sizes = ", ".join(map(str, SIZES_GIB))
-        raise BadArgument(f"--size {min(wrong)} is not an enclave size: choose from {sizes}")
+    sizes = SCIENCE_SIZES_GIB if science else SIZES_GIB
+    if wrong := set(size or ()) - set(sizes):
+        what = "an enclave size" + f" for {SCIENCE}" * science
+        raise BadArgument(f"--size {min(wrong)} is not {what}: choose from {', '.join(map(str, sizes))}")
     gramine = Gramine.find()
     worker = worker.expanduser()
     if not worker.is_file():
         raise BadArgument(f"there is no worker at {worker}: {REBUILD} in Noria's source folder")
     folder = output.expanduser() if output else image_folder()
-    runtime = ensure_installed()
+    runtime, second = ensure_installed(), ensure_installed(SCIENCE) if science else None
     with stderr_progress() as progress:
-        images = build_images(worker, runtime, gramine, folder, size or SIZES_GIB, progress)
+        images = build_images(worker, runtime, gramine, folder, size or sizes, progress, second)
 
     rows = [image.to_json() for image in images]
     if json_output:

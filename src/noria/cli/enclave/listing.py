@@ -27,6 +27,7 @@ from noria.market.requester.confidential.enclave_search import (
     EnclaveSearch,
 )
 from noria.primitives.addresses import checksum_address
+from noria.work.runtimes import SCIENCE, pinned
 
 EXAMPLES: Final = examples("noria enclave list", "noria enclave list --rule rule.toml --json")
 
@@ -84,7 +85,9 @@ async def _row(
         return None if answer.objection is Objection.NO_ENCLAVE else row | {"problem": str(answer)}
     try:
         claims = (await search.verifier.describe(candidate.miner, answer)).claims
-        row["enclave"] = claims.to_json()
+        programs = search.programs[candidate.miner]
+        names = [name for name in ("python", SCIENCE) if pinned(name).program_id in programs]
+        row["enclave"] = claims.to_json() | {"runtimes": names or ["python"], "files": bool(programs)}
         if rule is not None:
             await search.verifier.accept(candidate.miner, answer, rule)
             row["accepted"] = True
@@ -103,6 +106,7 @@ def _print(answer: dict[str, Any]) -> None:
             print(f"  enclave   {enclave['kind'].upper()}, {enclave['status']}{notice}")
             advisories = one_line(", ".join(enclave["advisories"])) or "none"
             print(f"  patches   TCB evaluation {enclave['evaluation']}; advisories: {advisories}")
+            print(f"  runs      {', '.join(enclave['runtimes'])}" + "; no files" * (not enclave["files"]))
             print(f"  code      {enclave['code']}")
             print(f"  platform  {enclave['platform']}")
         if row["problem"]:

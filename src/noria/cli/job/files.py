@@ -92,9 +92,4 @@ class Files:
             if given:
                 other = "Python scripts" if for_programs else "WebAssembly programs"
                 raise BadArgument(f"{option} is for {other}, but {self.path} is {kind}: remove the option")
-        if has_rule and (self.names or self.output_dir is not None):
-            raise BadArgument(
-                "enclaves have no files, and a confidential job uploads nothing unencrypted: remove --files "
-                "and --output-dir, and pass the data with --map"
-            )
         return for_programs

@@ -89,7 +89,14 @@ def _run_script(
 ) -> None:
     script, function, output = files.path, files.function, files.output
     source = read_script(script)
-    folder = UnitFolder(files.names or (), files.output_dir, output, files.receipts, script)
+    folder = UnitFolder(
+        files.names or (),
+        files.output_dir,
+        output,
+        files.receipts,
+        script,
+        is_confidential=options.get("confidential") is not None,
+    )
     called = folder.function(source, function)
 
     def connect() -> Executor:

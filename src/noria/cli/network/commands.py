@@ -102,7 +102,7 @@ def up(
             metavar="SECONDS",
             help="Longest wait for --until.",
             min=1,
-            show_default="180; 900 with enclaves",
+            show_default="180; 900 with enclaves, 2700 with science too",
         ),
     ] = None,
     foreground: ForegroundOption = False,
@@ -175,7 +175,8 @@ def up(
         )
     _save_pointer(network.folder)
     if until is not Until.NOTHING or is_native:
-        usual_seconds = ENCLAVES_SECONDS if network.has_simulated_enclaves else WAIT_SECONDS
+        enclave_seconds = ENCLAVES_SECONDS * (3 if network.has_science else 1)
+        usual_seconds = enclave_seconds if network.has_simulated_enclaves else WAIT_SECONDS
         await_milestone(network, until, wait_seconds or usual_seconds)
         network = load_network(network.folder)
         network.save()

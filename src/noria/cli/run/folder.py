@@ -48,6 +48,8 @@ class UnitFolder:
         The Python script, or None for a program.
     native_bytes
         For a native command, the size limit of its files.
+    is_confidential
+        Whether the files must fit in a sealed part.
 
     Attributes
     ----------
@@ -71,6 +73,7 @@ class UnitFolder:
         script: Path | None = None,
         *,
         native_bytes: int = 0,
+        is_confidential: bool = False,
     ) -> None:
         self.source: FolderSource | None = None
         self.lookups: ScriptLookups | None = None
@@ -81,7 +84,9 @@ class UnitFolder:
             return
         _refuse_changing(names, {"--output-dir": output_dir, "--output": output, "--receipts": receipts})
         with _in_flags():
-            files = ExecutorFiles(names, output_dir, bytes_max=native_bytes or FOLDER_BYTES_MAX)
+            files = ExecutorFiles(
+                names, output_dir, is_confidential=is_confidential, bytes_max=native_bytes or FOLDER_BYTES_MAX
+            )
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
             with ProgressDisplay("reading files") as display:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.arguments import paths_in, renamed
-from noria.client.files.errors import FileNotWritten, NeedsOwnUnit, refusal
+from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.lookups import Lookups
 from noria.client.files.output import Content, OutputFolder, expanded
 from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees
@@ -21,13 +21,15 @@ from noria.client.job.warnings import warn_of_job
 from noria.client.maps.call_kinds import kind_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
-from noria.work.functions import Arguments, CannotTravel
+from noria.work.functions import Arguments
+from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
 
 AnyPath: TypeAlias = str | os.PathLike[str]
 
 LISTED_MAX: Final = 20
 """Number of a map's paths that get a line of their own."""
-CONFIDENTIAL: Final = "enclaves have no files, and a confidential job uploads nothing unencrypted"
+SEALED_BYTES_MAX: Final = 1 << 30
+"""The memory for the folders of a confidential map's units, each of which holds its own sealed copy."""
 
 
 class Attached(NamedTuple):
@@ -48,7 +50,7 @@ class ExecutorFiles:
     output
         The folder for returned files.
     is_confidential
-        Whether to refuse all files, and never to repeat a call.
+        Whether a folder must fit in a sealed part, and no call is repeated.
     bytes_max
         The largest size of a call's folder.
     keeps_tmp
@@ -58,6 +60,8 @@ class ExecutorFiles:
     ----------
     on_reading
         Shows the progress of hashing.
+    window_max
+        The most units that a map may queue or run.
 
     Raises
     ------
@@ -79,13 +83,13 @@ class ExecutorFiles:
         if isinstance(files, str | bytes | os.PathLike):
             raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
         self._has_folder = files is not None or output is not None
-        if is_confidential and self._has_folder:
-            raise CannotTravel("files", CONFIDENTIAL, "remove files= and output=, and pass the data", "")
+        bytes_max = SEALED_FOLDER_BYTES_MAX if is_confidential else bytes_max
         self._is_confidential, self._bytes_max = is_confidential, bytes_max
         self._base = Path.cwd() if files else Path()
         self._names = [_relative(name, self._base) for name in files or ()]
         self.output = None if output is None else OutputFolder(output)
         self.on_reading: OnReading = lambda _done, _total: None
+        self.window_max = sys.maxsize
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
         self._unsaved = _Unsaved()
@@ -158,8 +162,6 @@ class ExecutorFiles:
     def attach(self, snapshot: Snapshot, positional: tuple[Any, ...], named: dict[str, Any]) -> Attached:
         """List a call's paths, without reading their files."""
         paths = paths_in((*positional, *named.values()))
-        if self._is_confidential and (existing := next(filter(os.path.lexists, paths), None)):
-            raise refusal(existing, CONFIDENTIAL, "pass its data, or str(path) if only the name matters")
         mounts, names = snapshot.mount(paths) if paths else ({}, {})
         lost = (path for path in paths if str(path) not in mounts and path not in names)
         if path := next((path for path in lost if str(path).startswith("/tmp/")), None):
@@ -198,6 +200,8 @@ class ExecutorFiles:
             raise NeedsOwnUnit
         if mounts or snapshot.shared:
             source = snapshot.source(mounts)
+            if mounts and self._is_confidential:
+                self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
         deliver = self.output.write if self.output else None if has_future else self._unsaved.discard
         on_scratch = None if self._is_confidential else partial(self._scratch.add, kind)
         return UnitFiles(source, deliver, on_scratch, calls, is_kept=has_future)

@@ -14,6 +14,7 @@ from noria.client.files.errors import refusal
 from noria.client.files.hashing import Version
 from noria.work.files.manifest import FILES_MAX, FOLDER_BYTES_MAX
 from noria.work.ids import BlobId
+from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
 
 HIDDEN: Final = "hidden files and folders often hold secrets", "copy it to a name without a leading dot"
 LEAVES: Final = (
@@ -93,7 +94,10 @@ def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
         )
     if size > bytes_max:
         remedy += ". NativeExecutor takes more, but verifies nothing" * (bytes_max == FOLDER_BYTES_MAX)
-        raise refusal(what, f"a call gets at most {bytes_max >> 20:,} MiB of files", remedy)
+        call = "a call"
+        if bytes_max == SEALED_FOLDER_BYTES_MAX:
+            call, remedy = "a confidential call", f"compress them, for example as .csv.gz, or {remedy}"
+        raise refusal(what, f"{call} gets at most {bytes_max >> 20:,} MiB of files", remedy)
 
 
 def _add(tree: Tree, root: Path, bytes_max: int) -> None:

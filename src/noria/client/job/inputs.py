@@ -19,14 +19,13 @@ from noria.client.maps.chunks import Arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
-from noria.market.requester.confidential.sealed_units import seal_prefix
+from noria.market.requester.confidential.sealed_units import Prefix
 from noria.market.requester.units import Part, make_part
 from noria.work.capture.archive import ArchiveTooLarge, join
 from noria.work.capture.buffers import BUFFER_MIN
-from noria.work.functions import STANDARD, Call, CannotTravel
+from noria.work.functions import STANDARD, Call
 from noria.work.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE
-from noria.work.sealing import JobKey
 
 SCRIPTS_MAX: Final = 4
 """Number of function parts that `of_archive` remembers."""
@@ -39,8 +38,8 @@ class JobInputs:
         self._job_thread, self._choice, self._objects = job_thread, choice, objects
         self._lock = threading.Lock()
         self._shared = SharedParts()
-        self._sealed: weakref.WeakKeyDictionary[PreparedFunction, Part] = weakref.WeakKeyDictionary()
-        self._script_part = lru_cache(SCRIPTS_MAX)(partial(_script_part, job_thread.job_key))
+        self._prefixes: weakref.WeakKeyDictionary[PreparedFunction, Part] = weakref.WeakKeyDictionary()
+        self._script_part = lru_cache(SCRIPTS_MAX)(partial(_script_part, job_thread.job_key is not None))
 
     def require(self, function: str, runtime: str, libraries: frozenset[str] = frozenset()) -> None:
         """Make sure that the job offers what a call needs. The first call selects the job's runtime.
@@ -50,16 +49,13 @@ class JobInputs:
         Raises
         ------
         CannotTravel
-            If the job is confidential or has started with a runtime that offers less.
+            If the job has started with a runtime that offers less.
         ProgramUnknown, RuntimeMissing
             If the network or this machine lacks the runtime.
         """
         what = f"the call of {function}"
         if runtime == SCIENCE and libraries:
             what += f", which uses {', '.join(sorted(libraries))}"
-        if runtime == SCIENCE and self._job_thread.job_key is not None:
-            reason = f"it needs the runtime {SCIENCE}, which enclaves do not have"
-            raise CannotTravel(what, reason, "use plain Python in a confidential job, or LocalExecutor", "")
         with self._lock:
             name = self._choice.select(what, runtime)
             if self._choice.name is None:
@@ -94,15 +90,13 @@ class JobInputs:
     def of_call(self, function: PreparedFunction, call: Call, *, is_single: bool) -> tuple[Part, ...]:
         """Return the parts of a call, or raise like `require`."""
         self.require(function.name, call.runtime, function.libraries)
-        if (key := self._job_thread.job_key) is None:
+        if self._job_thread.job_key is None:
             return self._shared.split(self._pieces(call))
         if is_single:
             # Sharing a part between submissions would reveal which closures hold equal data.
             return (Part(call.archive, None),)
-        head, arguments = call.pieces
-        if function not in self._sealed:
-            self._sealed[function] = seal_prefix(key, head)
-        return self._sealed[function], Part(arguments, None)
+        head, *rest = call.pieces
+        return self._prefixes.setdefault(function, Prefix(head, None)), Part(b"".join(rest), None)
 
     def of_archive(self, name: str, archive: bytes, function: bytes) -> tuple[Part, ...]:
         """Return the parts of a prebuilt input. `function` is its function part, or empty."""
@@ -156,7 +150,7 @@ def _with_cause(error: ProgramUnknown, function: str, libraries: frozenset[str])
     return f"{uses}, so {error}"
 
 
-def _script_part(key: JobKey | None, function: bytes) -> tuple[Part, int]:
+def _script_part(is_confidential: bool, function: bytes) -> tuple[Part, int]:
     """Return the part that the archives of a function share, and its length in an archive."""
     data = join(function, b"")
-    return make_part(data, is_shared=True) if key is None else seal_prefix(key, data), len(data)
+    return Prefix(data, None) if is_confidential else make_part(data, is_shared=True), len(data)

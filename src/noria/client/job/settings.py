@@ -185,14 +185,11 @@ def _rule_of(
             "confidential", "contradicts public=True, which shows inputs to every node: remove one"
         )
     wanted = runtime if isinstance(runtime, Runtime) else pinned(runtime or RUNTIME)
-    if wanted.name == SCIENCE:
-        raise UnusableRule(
-            "confidential",
-            f"jobs cannot use {SCIENCE}, which enclaves do not have: use plain Python, or run "
-            "this work on your own machine",
-        )
-    if program is not None or wanted.program_id != pinned(RUNTIME).program_id:
-        raise UnusableRule("confidential", "jobs run only the pinned Python runtime: use a Python function")
+    if (program.id if program else wanted.program_id) not in (
+        pinned(RUNTIME).program_id,
+        pinned(SCIENCE).program_id,
+    ):
+        raise UnusableRule("confidential", "jobs run only the pinned Python runtimes: use a Python function")
     return rule
 
 

@@ -53,6 +53,7 @@ from noria.client.wallet import open_wallet
 from noria.market.enclaves.rule import protection_of
 from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.requester.confidential.enclave_search import EnclaveSearch
+from noria.market.requester.confidential.sealed_units import SealedFolder
 from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
@@ -335,7 +336,10 @@ class JobThread:
         if settings.rule is not None and self.job_key is not None:
             search = EnclaveSearch(EnclaveVerifier(connected.access), transport, self._warn_network)
             banned = journal.bans(connected.access.genesis_root)
-            config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
+            has_files = any(isinstance(unit.parts[0], SealedFolder) for unit in self._early)
+            config = await hire_enclaves(
+                connected, config, search, settings.rule, self.job_key, banned, has_files
+            )
         runner = JobRunner(
             connected.job_contract(self.wallet),
             transport,

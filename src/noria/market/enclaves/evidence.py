@@ -42,6 +42,8 @@ class Objection(Enum):
     OUT_OF_DATE = "is out of date", "are out of date"
     OTHER_STATUS = "has another status", "have another status"
     EXPOSED = "lacks a defence", "lack a defence"
+    NO_PROGRAM = "lacks the runtime", "lack the runtime"
+    NO_FILES = "takes no files", "take no files"
     NOT_LISTED = "is not in the rule", "are not in the rule"
     SAME_PLATFORM = "shares a machine with another", "share a machine with another"
     EXPENSIVE = "is too expensive", "are too expensive"

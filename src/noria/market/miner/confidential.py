@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -26,6 +27,10 @@ class Enclave(Protocol):
     @property
     def workers(self) -> int:
         """Number of units that the enclave runs in parallel."""
+
+    @property
+    def programs(self) -> Sequence[ProgramId]:
+        """The programs that the enclave runs."""
 
     @property
     def signer(self) -> bytes | None:

@@ -20,9 +20,11 @@ from noria.market.messages import (
     VERSION,
     Allow,
     Ask,
+    AskEnclave,
     Attest,
     BlobPart,
     Collect,
+    EnclaveOffer,
     Follow,
     Followed,
     Hello,
@@ -125,6 +127,8 @@ class WorkRequestHandler:
                     answer: WorkAnswer = self._quote()
                 case Attest():
                     answer = self._enclave().attestation()
+                case AskEnclave():
+                    answer = EnclaveOffer(list(self._enclave().programs))
                 case Models():
                     models = self._assignments.scheduler.models
                     answer = ModelList([]) if models is None else await models.answer(message, request.peer)
@@ -167,7 +171,7 @@ class WorkRequestHandler:
 
     def _check_takes_folders(self, assignment: Assignment) -> None:
         if assignment.keys is not None:
-            raise Declined(FOLDER_REFUSED, "a confidential job cannot have files")
+            raise Declined(FOLDER_REFUSED, "a confidential job must seal its files")
         if self._assignments.scheduler.model(assignment) is not None:
             raise Declined(FOLDER_REFUSED, "a model's units cannot have files")
 

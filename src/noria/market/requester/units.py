@@ -96,7 +96,7 @@ class WorkUnit:
     Raises
     ------
     ValueError
-        If there are no parts, or more than an order can hold, or if a sealed unit has a folder.
+        If there are no parts, or more than an order can hold, or if a sealed unit has a plain folder.
     """
 
     program: ProgramId
@@ -131,7 +131,7 @@ class WorkUnit:
         if not 1 <= len(self.parts) <= most:
             raise ValueError(f"an input must have 1 to {most} parts, not {len(self.parts)}")
         if self.folder is not None and self.closing is not None:
-            raise ValueError("a confidential unit cannot have files, because miners would read them")
+            raise ValueError("a confidential unit must hold its files in a sealed part, or miners read them")
         self._body, self.parts, self.base_limit = self.parts, (), self.fuel_limit
         self.limit_to(self.fuel_limit)
 

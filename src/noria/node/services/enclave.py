@@ -19,12 +19,13 @@ from noria.enclave.machine import plan_launch
 from noria.enclave.registration import EnclaveRegistration
 from noria.enclave.supervisor import EnclaveSupervisor
 from noria.node.errors import InvalidConfiguration
+from noria.node.programs.science import pins_science
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
-from noria.work.runtimes import pinned
+from noria.work.runtimes import SCIENCE, pinned
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
@@ -114,5 +115,6 @@ def _host(node: FullNode, miner: Address) -> EnclaveHost:
     units = config.job_workers or len(os.sched_getaffinity(0))
     if node.spec.simulated_enclaves:
         folder = node.folder.path / "enclave"
-        return SimulatedHost(folder, miner, units, module, node.cache, config.pccs)
+        science = node.programs[pinned(SCIENCE).program_id] if pins_science(node.spec) else None
+        return SimulatedHost(folder, miner, units, module, node.cache, config.pccs, science)
     return SgxHost(plan_launch(units), config.pccs or INTEL_PCS)

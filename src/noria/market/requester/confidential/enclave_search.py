@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,7 +16,7 @@ from noria.bindings.miner_list import read_miner_addresses
 from noria.market.enclaves.evidence import EnclaveRejected, Objection
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.enclaves.verifier import EnclaveVerifier
-from noria.market.messages import Attest, Attestation, MalformedWorkMessage
+from noria.market.messages import AskEnclave, Attest, Attestation, EnclaveOffer, MalformedWorkMessage
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
@@ -27,6 +28,8 @@ from noria.market.requester.assignment.connection import (
 from noria.market.requester.errors import NoEnclave, plain_text
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
+from noria.work.ids import ProgramId
+from noria.work.runtimes import SCIENCE, pinned
 
 ASKED_AT_ONCE: Final = 64
 ASKED_MAX: Final = 256
@@ -55,7 +58,8 @@ class Candidate:
 class EnclaveSearch:
     """Asks miners for their enclaves. All methods raise `ChainAccessError` if the node does not answer.
 
-    `warn` is called once, with the reason, if `choose` has to wait for an enclave.
+    `warn` is called once, with the reason, if `choose` has to wait for an enclave. `programs` holds what each
+    attested miner has announced. An enclave that announces nothing runs only Python, without files.
     """
 
     def __init__(
@@ -66,6 +70,7 @@ class EnclaveSearch:
     ) -> None:
         self.verifier, self._warn = verifier, warn
         self._access, self._transport = verifier.access, transport
+        self.programs: dict[Address, list[bytes]] = {}
 
     async def candidates(self, among: Sequence[Address] | None = None) -> list[Candidate]:
         """Return the miners that can be hired, the cheapest first, and equal ones in random order."""
@@ -91,7 +96,12 @@ class EnclaveSearch:
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         try:
             await connection.connect(contact)
-            return await connection.ask(Attest(), Attestation, timeout_seconds=ANSWER_SECONDS)
+            attestation = await connection.ask(Attest(), Attestation, timeout_seconds=ANSWER_SECONDS)
+            self.programs[candidate.miner] = []
+            with suppress(MinerRefused):  # Earlier releases call the request malformed.
+                offer = await connection.ask(AskEnclave(), EnclaveOffer, timeout_seconds=ANSWER_SECONDS)
+                self.programs[candidate.miner] = offer.programs
+            return attestation
         except MinerRefused as refusal:
             if refusal.name == "busy":
                 return EnclaveRejected(Objection.STARTING, plain_text(str(refusal)))
@@ -109,11 +119,13 @@ class EnclaveSearch:
         max_price: int,
         named: Sequence[Address] = (),
         banned: Container[Address] = (),
+        program: ProgramId | None = None,
+        has_files: bool = False,
     ) -> tuple[Address, ...]:
         """Return the cheapest miners that the rule accepts: at least `replicas`, and at most `miners`.
 
         With several replicas, no two of them share a platform. `max_price` is in wei per fuel, without the
-        royalty. `named` limits the search to some miners.
+        royalty. `named` limits the search to some miners. The default `program` is Python.
 
         Raises
         ------
@@ -122,7 +134,7 @@ class EnclaveSearch:
         """
         among = named or rule.miners
         candidates = await self.candidates(among)
-        choice = _Choice(rule, miners, replicas, max_price)
+        choice = _Choice(rule, miners, replicas, max_price, program or pinned("python").program_id, has_files)
         for miner in set(among or ()) - {each.miner for each in candidates}:
             choice.reject(miner, Objection.NOT_ELIGIBLE, "it is not registered, lacks a bond or is in jail")
         queue: list[Candidate] = []
@@ -159,7 +171,7 @@ class EnclaveSearch:
                 except EnclaveRejected as rejection:
                     choice.rejected[candidate.miner] = rejection
                 else:
-                    choice.offer(candidate, enclave.claims.platform)
+                    choice.offer(candidate, enclave.claims.platform, self.programs[candidate.miner])
                 if len(choice.platforms) == choice.miners:
                     return
 
@@ -167,7 +179,16 @@ class EnclaveSearch:
 class _Choice:
     """The miners chosen so far with their platforms, and the reasons against the others."""
 
-    def __init__(self, rule: EnclaveRule, miners: int, replicas: int, max_price: int) -> None:
+    def __init__(
+        self,
+        rule: EnclaveRule,
+        miners: int,
+        replicas: int,
+        max_price: int,
+        program: ProgramId,
+        has_files: bool,
+    ) -> None:
+        self._program, self._has_files = program, has_files
         self.rule, self.miners, self._replicas, self._max_price = rule, miners, replicas, max_price
         self.platforms: dict[Address, bytes] = {}
         self.rejected: dict[Address, EnclaveRejected] = {}
@@ -178,9 +199,17 @@ class _Choice:
     def is_starting(self, miner: Address) -> bool:
         return miner in self.rejected and self.rejected[miner].objection is Objection.STARTING
 
-    def offer(self, candidate: Candidate, platform: bytes) -> None:
+    def offer(self, candidate: Candidate, platform: bytes, programs: list[bytes]) -> None:
         miner = candidate.miner
-        if candidate.price > self._max_price:
+        if self._program not in (programs or [pinned("python").program_id]):
+            name = SCIENCE if self._program == pinned(SCIENCE).program_id else "python"
+            advice = "its miner must run `noria enclave build --science`, or a network with --science"
+            self.reject(
+                miner, Objection.NO_PROGRAM, f"its enclave has no {name}" + f": {advice}" * (name == SCIENCE)
+            )
+        elif self._has_files and not programs:
+            self.reject(miner, Objection.NO_FILES, "its enclave is of an earlier release, and takes no files")
+        elif candidate.price > self._max_price:
             self.reject(
                 miner, Objection.EXPENSIVE, f"it asks {candidate.price} wei per fuel: raise max_price"
             )
