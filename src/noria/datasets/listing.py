@@ -38,6 +38,8 @@ class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         The chain's genesis root.
     sample
         The sample's files, by the names that a script opens.
+    price
+        The first price in wei. `noria data ask` pays a higher one only with the researcher's consent.
     """
 
     name: Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9_-]{0,39}\Z")]
@@ -47,6 +49,7 @@ class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     key: _Hash
     result_bytes: Annotated[int, msgspec.Meta(ge=1, le=64 << 10)]
     sample: Annotated[dict[str, bytes], msgspec.Meta(min_length=1, max_length=FILES_MAX)]
+    price: Annotated[int, msgspec.Meta(ge=0)] = 0
     format: Literal[1] = 1
 
     @property

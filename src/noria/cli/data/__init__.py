@@ -6,7 +6,12 @@ import typer
 
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
 
-COMMANDS: Final[dict[str, Lazy]] = {}
+COMMANDS: Final[dict[str, Lazy]] = {
+    "ask": Lazy("data.ask:ask", "Pay for the result of an approved script.", "Researchers"),
+    "requests": Lazy(
+        "data.ask:requests", "List your questions with their answers, and collect refunds.", "Researchers"
+    ),
+}
 app = typer.Typer(
     cls=lazy_group(COMMANDS),
     help="Run approved scripts on private data, or offer your own.",
