@@ -27,6 +27,12 @@ def describe_arguments(arguments: Mapping[str, object]) -> str:
     return " ".join(f"{json.dumps(name)[1:-1]}={canonical(value)}" for name, value in arguments.items())
 
 
+def describe_choices(choices: Mapping[str, Iterable[object]]) -> str:
+    """Format the allowed values as `parse_choices` reads them."""
+    lists = (f"{name}={','.join(map(canonical, values))}" for name, values in choices.items())
+    return " ".join(lists) or "no arguments"
+
+
 def parse_arguments(texts: Iterable[str]) -> dict[str, Any]:
     """Read texts such as ``min_age=40``, or raise `DataError`."""
     return {name: _value(text) for name, text in _named(texts).items()}

@@ -11,6 +11,22 @@ COMMANDS: Final[dict[str, Lazy]] = {
     "requests": Lazy(
         "data.ask:requests", "List your questions with their answers, and collect refunds.", "Researchers"
     ),
+    "publish": Lazy(
+        "data.offer:publish", "Offer a data set, and write the file that researchers need.", "Owners"
+    ),
+    "approve": Lazy("data.approvals:approve", "Read a script, try it on the sample, and allow it.", "Owners"),
+    "revoke": Lazy(
+        "data.approvals:revoke", "End the approvals of an account, of a script, or all.", "Owners"
+    ),
+    "release": Lazy(
+        "data.access_log:release", "Show the results that await review, or release or withhold one.", "Owners"
+    ),
+    "log": Lazy(
+        "data.access_log:log", "Show who asked what, where it ran, what left, and what was paid.", "Owners"
+    ),
+    "list": Lazy("data.approvals:list_sets", "List your data sets and their approvals.", "Owners"),
+    "price": Lazy("data.offer:price", "Show or change the price of an answer.", "Owners"),
+    "close": Lazy("data.offer:close", "Stop new requests for ever.", "Owners"),
 }
 app = typer.Typer(
     cls=lazy_group(COMMANDS),

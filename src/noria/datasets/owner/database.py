@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
-from noria.datasets.arguments import canonical
+from noria.datasets.arguments import canonical, describe_choices
 from noria.datasets.errors import DataError
 from noria.primitives.disk.databases import create_private, open_database, transaction
 from noria.primitives.hashes import blake3
@@ -195,8 +195,9 @@ class Database:
                 }
                 run = each.id, key
                 if not own.keys() == asked.keys() == each.choices.keys():
-                    allowed = " ".join(f"{n}={canonical(v)[1:-1]}" for n, v in each.choices.items())
-                    reason = f"the owner has not approved these arguments, only {allowed or 'none':.150}"
+                    reason = (
+                        f"the owner has not approved these arguments, only {describe_choices(each.choices)}"
+                    )
                 elif (
                     each.runs is not None
                     and each.used >= each.runs
@@ -295,7 +296,7 @@ class Database:
         return None if row is None else row[0]
 
 
-_READERS: Final[dict[str, Callable[[Any], object]]] = {
+_READERS: Final[dict[str, Callable[[Any], Any]]] = {
     **dict.fromkeys(("request", "price", "paid", "cost"), int),
     **dict.fromkeys(("arguments", "choices"), json.loads),
     "enclaves": lambda text: tuple(json.loads(text)),
@@ -308,4 +309,5 @@ T = TypeVar("T", Approval, Stored, Entry)
 
 
 def _build(kind: type[T], row: sqlite3.Row) -> T:
-    return kind(**{f.name: _READERS.get(f.name, lambda same: same)(row[f.name]) for f in fields(kind)})
+    values: dict[str, Any] = {each.name: row[each.name] for each in fields(kind)}
+    return kind(**values | {name: read(values[name]) for name, read in _READERS.items() if name in values})

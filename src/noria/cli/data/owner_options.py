@@ -1,0 +1,83 @@
+"""The options with which an owner's commands find a private folder, its chain and its account."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from noria.bindings.access import ChainAccess
+from noria.cli.shared.errors import BadArgument, CommandError
+from noria.cli.shared.keys import KeyOptions
+from noria.cli.shared.node_access import NodeOption, connected
+from noria.datasets.hub.views import Published, read_set
+from noria.datasets.owner.private_folder import PrivateFolder, find_folders
+from noria.primitives.addresses import checksum_address
+from noria.primitives.keys import PrivateKey
+
+NameArgument = Annotated[str, typer.Argument(help="The data set's name in its rules.", metavar="NAME")]
+YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
+
+
+@dataclass(frozen=True, slots=True)
+class OwnerOptions:
+    """Where the private folders and the chain are."""
+
+    folder: Annotated[
+        Path | None,
+        typer.Option(help="Folder that holds the private folders.", show_default="in Noria's data folder"),
+    ] = None
+    node: NodeOption = None
+
+
+def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
+    """Open a private folder. This needs a node only if several chains have a data set of this name."""
+
+    async def chain() -> bytes:
+        async with connected(options.node) as access:
+            return access.genesis_root
+
+    found = [PrivateFolder.open(path) for path in find_folders(options.folder) if path.name == name]
+    if len(found) > 1:
+        try:
+            root = asyncio.run(chain())
+        except Exception as error:
+            places = " or ".join(f"--folder {each.path.parent}" for each in found)
+            raise CommandError(
+                f"several chains have {name}, and no node says which: pass {places}"
+            ) from error
+        found = [each for each in found if each.chain == root]
+    if not found:
+        raise BadArgument(f"you have no data set {name!r:.60} here: see `noria data list`, or pass --folder")
+    return found[0]
+
+
+def owner_key(folder: PrivateFolder, keys: KeyOptions) -> PrivateKey:
+    """Return the key that the options select, if it is the owner's."""
+    if (key := keys.key()).address != folder.owner:
+        raise BadArgument(
+            f"{folder.rules.name} belongs to {checksum_address(folder.owner)}, not to "
+            f"{checksum_address(key.address)}: use the owner's wallet, --from or --private-key-file"
+        )
+    return key
+
+
+async def published(access: ChainAccess, folder: PrivateFolder, options: OwnerOptions) -> Published:
+    """Return the chain's entry for a folder, after checking that this is its chain."""
+    folder.check_chain(access.genesis_root, options.node)
+    if (found := await read_set(access, folder.set)) is None:
+        name = folder.rules.name
+        raise CommandError(f"the chain does not have {name}: run `noria data publish --resume {name}`")
+    return found
+
+
+def confirm(question: str, yes: bool) -> None:
+    """Return only if the user agrees."""
+    if not yes and not sys.stdin.isatty():
+        raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
+    if not yes and not typer.confirm(question, err=True):
+        raise CommandError("nothing has changed")

@@ -1,0 +1,26 @@
+"""What an answer costs its owner, who pays the gas and any miners out of the price."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from noria.bindings.access import ChainAccess
+from noria.bindings.market.views import read_floor_price
+from noria.datasets.hub.calls import answer_gas
+from noria.datasets.hub.views import read_fee
+from noria.datasets.owner.rules import Rules
+from noria.market.requester.job_contract import PRICE_FACTOR
+from noria.primitives.types import FUEL_MAX
+
+JOB_GAS: Final = 1_500_000
+"""An allowance for the transactions that open and close a confidential job."""
+
+
+async def covered_fuel(access: ChainAccess, rules: Rules, price: int) -> int:
+    """Return the most fuel with which an answer makes no loss at today's prices; 0 if it always does."""
+    gas = answer_gas(rules.result_bytes) + (JOB_GAS if rules.enclave else 0)
+    gas_price = 2 * (await access.head()).base_fee + await access.tip()
+    spare = price - await read_fee(access, price) - gas * gas_price
+    if spare < 0 or rules.enclave is None:
+        return 0 if spare < 0 else FUEL_MAX
+    return min(FUEL_MAX, spare // max(1, PRICE_FACTOR * await read_floor_price(access)))

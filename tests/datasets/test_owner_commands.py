@@ -1,0 +1,283 @@
+"""A hospital publishes, approves, revokes, reviews and reads its log through the commands."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from noria.cli.data import offer
+from noria.datasets.errors import DataError
+from noria.datasets.hub.calls import set_id
+from noria.datasets.hub.views import Published, read_set
+from noria.datasets.listing import read_listing
+from noria.datasets.owner import private_folder
+from noria.datasets.owner.database import ANYBODY, Approval, Entry, NotAllowed
+from noria.datasets.owner.private_folder import PrivateFolder, find_folders
+from noria.datasets.scripts import script_hash
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import NOR
+from tests.cli.command import assert_one_line_error, noria_here
+from tests.datasets.chain import ASKER, OWNER, STRANGER, DataChain, data_chain
+
+pytestmark = pytest.mark.slow
+
+MARK = "Zebulon"
+RULES = 'name = "cardio"\nprice = "5 NOR"\n'
+PUBLISH = ("publish", "patients.csv", "--sample", "invented.csv", "--private-key-file", "key")
+SCRIPT = 'def main(min_age):\n    return len(open("patients.csv").readlines()) + min_age\n'
+ANN, BOB = checksum_address(ASKER.address), checksum_address(STRANGER.address)
+
+
+@dataclass
+class Hospital:
+    chain: DataChain
+    capsys: pytest.CaptureFixture[str]
+
+    async def run(self, *words: str) -> subprocess.CompletedProcess[str]:
+        done = await asyncio.to_thread(noria_here, self.capsys, "data", *words)
+        assert MARK not in done.stdout + done.stderr or "--tracebacks" in words
+        return done
+
+    async def ok(self, *words: str) -> str:
+        done = await self.run(*words)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    async def refuses(self, message: str, *words: str, code: int = 1) -> None:
+        assert_one_line_error(await self.run(*words), code, message)
+
+    @property
+    def folder(self) -> PrivateFolder:
+        (path,) = find_folders(None)
+        return PrivateFolder.open(path)
+
+    async def entry(self) -> Published:
+        """Return the data set as a researcher finds it."""
+        listing, access = read_listing(Path("cardio.dataset")), self.chain.access
+        found = await read_set(access, set_id(listing.owner, listing.data_hash, listing.key))
+        return listing.check(listing.chain, found)
+
+    async def transactions(self) -> int:
+        return await self.chain.access.nonce(OWNER.address)
+
+
+@pytest.fixture
+async def hospital(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> AsyncIterator[Hospital]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    Path("patients.csv").write_text(f"name,age\n{MARK},94\nEve,50\n")
+    Path("invented.csv").write_text("name,age\nAnn,40\n")
+    Path("rules.toml").write_text(RULES)
+    Path("risk.py").write_text(SCRIPT)
+    Path("key").touch(0o600)
+    Path("key").write_text(OWNER.secret.hex())
+    async with data_chain(tmp_path / "chain") as chain, chain.server() as server:
+        monkeypatch.setenv("NORIA_NODE", server.http_url)
+        yield Hospital(chain, capsys)
+
+
+def grant(hospital: Hospital, *accounts: bytes, name: str = "risk.py", source: str = SCRIPT) -> bytes:
+    script = script_hash(source.encode())
+    with closing(hospital.folder.database()) as database:
+        database.approve(Approval(script, name, source.encode(), {"min_age": [40]}, 10**9, None, accounts))
+    return script
+
+
+async def test_publishing_keeps_a_private_salted_copy(hospital: Hospital) -> None:
+    done = await hospital.run(*PUBLISH)
+    assert "costs 5 NOR" in done.stdout
+    assert done.stderr.startswith("chain: ")
+    folder = hospital.folder
+    assert (await hospital.entry()).set == folder.set
+    assert read_listing(Path("cardio.dataset")).sample == {"patients.csv": b"name,age\nAnn,40\n"}
+    for path in (folder.path, *folder.path.rglob("*")):
+        assert path.stat().st_mode & 0o777 == (0o700 if path.is_dir() else 0o600), path
+    Path("patients.csv").write_text("name,age\nOther,1\n")
+    assert MARK in (folder.path / "data/patients.csv").read_text()
+    assert len(folder.source().folder.salt) == 32
+    (folder.path / "data/patients.csv").write_text("changed")
+    with pytest.raises(DataError, match="has changed"):
+        folder.source()
+
+
+async def test_a_folder_is_published_without_its_hidden_files(hospital: Hospital) -> None:
+    for folder, file in ("real", "patients.csv"), ("fake", "invented.csv"):
+        Path(folder, "2024").mkdir(parents=True)
+        shutil.copy(file, Path(folder, "2024/a.csv"))
+    Path("real/.env").write_text("secret")
+    await hospital.ok("publish", "real", "--sample", "fake", *PUBLISH[4:])
+    assert [entry.path for entry in hospital.folder.source().folder.entries] == ["2024/a.csv"]
+
+
+@pytest.mark.parametrize("step", ["publish_call", "write_listing"])
+async def test_an_interrupted_publication_resumes_and_registers_once(hospital: Hospital, step: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(offer, step, None)
+        assert (await hospital.run(*PUBLISH)).returncode == 1
+    first = hospital.folder
+    (first.path.parent / ".cardio.partial/data").mkdir(parents=True)
+    await hospital.ok(*PUBLISH)
+    assert ((await hospital.entry()).set, await hospital.transactions()) == (first.set, 1)
+    assert not (first.path.parent / ".cardio.partial").exists()
+
+
+async def test_a_publication_that_an_earlier_transaction_overtakes_succeeds(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    unseen = [None]
+
+    async def late(*arguments):
+        return unseen.pop() if unseen else await read_set(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(offer, "read_set", late)
+        await hospital.ok(*PUBLISH)
+    assert (unseen, await hospital.transactions()) == ([], 1)
+
+
+async def test_the_shared_file_survives_a_reorganisation_and_its_loss(hospital: Hospital) -> None:
+    before = await hospital.chain.access.head()
+    await hospital.ok(*PUBLISH)
+    shared = Path("cardio.dataset").read_bytes()
+    await hospital.chain.revert_to(before.hash)
+    await hospital.refuses("publish --resume cardio", "price", "cardio")
+    await hospital.chain.publish(owner=STRANGER)
+    for name in "cardio.dataset", "patients.csv", "invented.csv", "rules.toml":
+        Path(name).unlink()
+    await hospital.ok("publish", "--resume", "cardio", *PUBLISH[4:])
+    assert Path("cardio.dataset").read_bytes() == shared
+    assert (await hospital.entry()).is_open
+
+
+async def test_a_name_is_never_given_to_other_data_or_rules(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    Path("rules.toml").write_text(RULES + "review = true")
+    await hospital.refuses("differs in its rules", *PUBLISH)
+    Path("patients.csv").write_text(f"name,age\n{MARK},95\n")
+    await hospital.refuses("differs in its data", *PUBLISH)
+    await hospital.refuses("must end with .dataset", *PUBLISH, "--output", "patients.csv", code=2)
+    assert await hospital.transactions() == 1
+
+
+async def test_leak_a_careless_enclave_rule(hospital: Hospital, monkeypatch: pytest.MonkeyPatch) -> None:
+    for table, message in {
+        "anybody = true": "cannot have anybody",
+        "simulated = true\nanybody = true": "cannot have anybody",
+        "simulated = true": "only a network from `noria network up`",
+    }.items():
+        Path("rules.toml").write_text(f"{RULES}[enclave]\n{table}")
+        await hospital.refuses(message, *PUBLISH)
+    assert (find_folders(None), await hospital.transactions()) == ([], 0)
+    monkeypatch.setattr(private_folder, "is_local_network", lambda *_: True)
+    await hospital.ok(*PUBLISH)
+    assert hospital.folder.rules.enclave.simulated
+
+
+async def test_enclaves_bound_the_data_and_the_fuel(
+    hospital: Hospital, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rule = f'[enclave]\nminers = ["{BOB}"]\ncodes = ["{"11" * 32}"]'
+    Path("rules.toml").write_text(RULES.replace("5 NOR", "1 wei") + rule)
+    await hospital.refuses("does not cover the gas", *PUBLISH)
+    Path("rules.toml").write_text(RULES + rule)
+    with monkeypatch.context() as patch:
+        patch.setattr(private_folder, "ENCLAVE_BYTES_MAX", 10)
+        await hospital.refuses(".csv.gz", *PUBLISH)
+    await hospital.ok(*PUBLISH)
+    await hospital.ok("price", "cardio", "0.05 NOR", *PUBLISH[4:])
+    approve = ("approve", "cardio", "risk.py", "--for", ANN, "--argument", "min_age=40", "--yes")
+    await hospital.refuses("covers only", *approve, "--fuel", "3e13")
+    assert "can cost you more" in (await hospital.run("price", "cardio", "1 wei", *PUBLISH[4:])).stderr
+    await hospital.refuses("does not cover an answer's gas", *approve)
+
+
+async def test_only_the_owner_changes_the_price_or_closes(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    await hospital.ok("price", "cardio", "8 NOR", *PUBLISH[4:])
+    assert json.loads(await hospital.ok("price", "cardio", "--json"))["price_wei"] == str(8 * NOR)
+    await hospital.refuses("add --yes", "close", "cardio", *PUBLISH[4:], code=2)
+    for _ in range(2):
+        await hospital.ok("close", "cardio", "--yes", *PUBLISH[4:])
+    assert ((await hospital.entry()).is_open, await hospital.transactions()) == (False, 3)
+    await hospital.refuses("closed for ever", *PUBLISH)
+    Path("key").write_text(STRANGER.secret.hex())
+    await hospital.refuses("belongs to", "price", "cardio", "9 NOR", *PUBLISH[4:], code=2)
+
+
+@pytest.mark.long
+async def test_an_approval_shows_tries_and_stores_the_script(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    approve = ("approve", "cardio", "risk.py", "--for", ANN)
+    await hospital.refuses("needs a value for 'min_age'", *approve, code=2)
+    await hospital.refuses("fails on the sample", *approve, "--argument", 'min_age="18"', "--yes")
+    await hospital.refuses("add --yes", *approve, "--argument", "min_age=18", code=2)
+    assert "Approvals: none" in await hospital.ok("list")
+    shown = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--yes")
+    assert shown.startswith("   1 | def main(min_age):\n")
+    assert "returns 20\n" in shown
+    assert "at most 3 answers of 4 KiB can leave through this script\n" in shown
+    again = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--runs", "2", "--yes")
+    assert "at most 2 answers of 4 KiB can leave through this approval, besides" in again
+    Path("risk.py").write_text("def main(min_age): return open('patients.csv').read()")
+    with closing(hospital.folder.database()) as database:
+        permit = database.admit(ASKER.address, script_hash(SCRIPT.encode()), {"min_age": 40})
+    assert permit.script == SCRIPT.encode()
+
+
+async def test_a_revocation_needs_no_node_and_says_what_remains(hospital: Hospital, monkeypatch) -> None:
+    await hospital.ok(*PUBLISH)
+    monkeypatch.setenv("NORIA_NODE", "not a node")
+    script = grant(hospital, ASKER.address, STRANGER.address)
+    grant(hospital, STRANGER.address, source=SCRIPT + "# an earlier version\n")
+    grant(hospital, ANYBODY, name="open.py", source=SCRIPT + "# public\n")
+    await hospital.refuses("say what to revoke", "revoke", "cardio", code=2)
+    await hospital.refuses("nothing has changed", "revoke", "cardio", "rsik.py")
+    done = await hospital.run("revoke", "cardio", "--for", ANN)
+    assert (ANN in done.stdout, BOB in done.stdout, "for anybody" in done.stdout) == (False, True, True)
+    assert "can still run what is approved for anybody" in done.stderr
+    with closing(hospital.folder.database()) as database, pytest.raises(NotAllowed):
+        database.admit(ASKER.address, script, {"min_age": 40})
+    assert "revoked 2 approvals" in await hospital.ok("revoke", "cardio", "risk.py")
+    (listed,) = json.loads(await hospital.ok("list", "--json"))["sets"]
+    assert [each["accounts"] for each in listed["approvals"]] == [["anybody"]]
+    assert "Still in force: none" in await hospital.ok("revoke", "cardio", "--all")
+
+
+async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    script, hostile = grant(hospital, ASKER.address), "\x1b[2J\x9b\u202e\ufe0f\n"
+    with closing(hospital.folder.database()) as database:
+        permit = database.admit(ASKER.address, script, {"min_age": 40})
+        result = json.dumps(hostile, ensure_ascii=False).encode()
+        stored = database.store(permit, result, f"KeyError: {MARK}\x1b[2J", 5, [BOB], 0, True)
+        entry = Entry(
+            1, b"a", ASKER.address, 5 * NOR, 9, 0, script, permit.arguments, "review", "", stored.id
+        )
+        database.save(entry)
+        database.save(
+            Entry(2, b"b", STRANGER.address, 5 * NOR, 9, 0, b"x" * 32, {hostile: hostile}, "ignored")
+        )
+        waiting, log = await hospital.ok("release", "cardio"), await hospital.ok("log", "cardio")
+        assert f"result {json.dumps(hostile)}" in waiting
+        assert log.count("left   nothing") == 2
+        await hospital.refuses("has no result", "release", "cardio", "2", code=2)
+        await hospital.ok("release", "cardio", "1", "--withhold")
+        assert database.stored(stored.id).review == "withheld"
+        assert await hospital.ok("release", "cardio") == "No result awaits review.\n"
+        await hospital.ok("release", "cardio", "1")
+        assert database.stored(stored.id).review == "released"
+        database.save(replace(entry, state="answered", sent=True, paid=4 * NOR))
+    assert "already left" in (await hospital.run("release", "cardio", "1", "--withhold")).stderr
+    full = await hospital.ok("log", "cardio", "1", "--tracebacks")
+    for fact in ANN, "risk.py", "min_age=40", f"enclaves of {BOB}", "4 NOR to you", f"KeyError: {MARK}":
+        assert fact in full
+    as_json = await hospital.ok("log", "cardio", "--json")
+    assert [row["left"] for row in json.loads(as_json)["requests"]] == [json.dumps(hostile), None]
+    text = (waiting + log + full + as_json).replace("\n", "")
+    assert text.isascii()
+    assert text.isprintable()
