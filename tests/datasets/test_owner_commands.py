@@ -95,6 +95,7 @@ async def test_publishing_keeps_a_private_salted_copy(hospital: Hospital) -> Non
     assert done.stderr.startswith("chain: ")
     folder = hospital.folder
     assert (await hospital.entry()).set == folder.set
+    assert read_listing(Path("cardio.dataset")).price == 5 * NOR
     assert read_listing(Path("cardio.dataset")).sample == {"patients.csv": b"name,age\nAnn,40\n"}
     for path in (folder.path, *folder.path.rglob("*")):
         assert path.stat().st_mode & 0o777 == (0o700 if path.is_dir() else 0o600), path
@@ -199,6 +200,8 @@ async def test_enclaves_bound_the_data_and_the_fuel(
 async def test_only_the_owner_changes_the_price_or_closes(hospital: Hospital) -> None:
     await hospital.ok(*PUBLISH)
     await hospital.ok("price", "cardio", "8 NOR", *PUBLISH[4:])
+    Path("rules.toml").write_text(RULES.replace("5 NOR", "9 NOR"))
+    assert "keeps its price" in (await hospital.run(*PUBLISH)).stderr
     assert json.loads(await hospital.ok("price", "cardio", "--json"))["price_wei"] == str(8 * NOR)
     await hospital.refuses("add --yes", "close", "cardio", *PUBLISH[4:], code=2)
     for _ in range(2):
@@ -281,3 +284,26 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
     text = (waiting + log + full + as_json).replace("\n", "")
     assert text.isascii()
     assert text.isprintable()
+
+
+async def test_the_log_admits_an_answer_that_it_has_lost(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    with closing(hospital.folder.database()) as database:
+        database.save(Entry(1, b"a", ASKER.address, NOR, 9, 0, state="answered", sent=True))
+    assert "left   an answer whose text this log has lost" in await hospital.ok("log", "cardio")
+    (hospital.folder.path / "owner.sqlite").write_bytes(b"damaged" * 1000)
+    await hospital.refuses("restore it", "log", "cardio")
+
+
+async def test_the_node_chooses_between_namesakes_on_two_chains(hospital: Hospital, monkeypatch) -> None:
+    await hospital.ok(*PUBLISH)
+    grant(hospital, ANYBODY)
+    ours, other = hospital.folder, private_folder.parent_of(bytes(32))
+    sample = ours.listing().sample
+    private_folder.create_folder(
+        other, Path("patients.csv"), sample, Path("rules.toml"), bytes(32), ours.owner
+    )
+    assert "revoked 1 approval" in await hospital.ok("revoke", "cardio", "--all")
+    await hospital.refuses("belongs to another chain", "price", "cardio", "--folder", str(other))
+    monkeypatch.setenv("NORIA_NODE", "not a node")
+    await hospital.refuses(f"--folder {ours.path.parent}", "revoke", "cardio", "--all")

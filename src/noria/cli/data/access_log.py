@@ -110,7 +110,7 @@ def _show(
             "arguments": entry.arguments,
             "enclaves": list(dict.fromkeys((*entry.enclaves, *(stored.enclaves if stored else ())))),
             "fuel": stored and stored.fuel,
-            "left": result if entry.sent or entry.state == "answered" else None,
+            "left": (result or "an answer whose text this log has lost") if entry.sent else None,
             "price_wei": str(entry.price),
             "paid_wei": str(entry.paid),
             "transaction": entry.transaction or None,

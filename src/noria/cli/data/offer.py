@@ -98,7 +98,7 @@ def publish(
                 )
             folder.check_chain(chain, options.node)
             listing = folder.listing()
-            call = publish_call(listing.data_hash, listing.key, wanted.price, listing.note)
+            call = publish_call(listing.data_hash, listing.key, listing.price, listing.note)
             entry = await _bring_about(access, key, folder, call, lambda _: True)
             if entry.note != listing.note:
                 raise CommandError(f"the sample or the rules in {folder.path} have changed: restore them")
@@ -139,6 +139,8 @@ def price(
                 fuel = max((each.fuel for each in database.approvals()), default=1)
             if await covered_fuel(access, folder.rules, entry.price) < fuel:
                 warn("an answer can cost you more than this price: raise it")
+            if entry.price > folder.rules.price:
+                note("the .dataset file names the first price, so researchers must add --max-price")
             _show(json_output, await _terms(access, entry), entry)
 
     asyncio.run(run())

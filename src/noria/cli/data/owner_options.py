@@ -10,10 +10,12 @@ from typing import Annotated
 
 import typer
 
-from noria.bindings.access import ChainAccess
+from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
+from noria.cli.shared.output import note
+from noria.client.providers.local_network import NoNode
 from noria.datasets.hub.views import Published, read_set
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.primitives.addresses import checksum_address
@@ -45,12 +47,13 @@ def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
     if len(found) > 1:
         try:
             root = asyncio.run(chain())
-        except Exception as error:
+        except (NoNode, ChainAccessError) as error:
             places = " or ".join(f"--folder {each.path.parent}" for each in found)
             raise CommandError(
                 f"several chains have {name}, and no node says which: pass {places}"
             ) from error
         found = [each for each in found if each.chain == root]
+        note(f"several chains have {name}: this is the one of {root[:16].hex()}, and --node selects another")
     if not found:
         raise BadArgument(f"you have no data set {name!r:.60} here: see `noria data list`, or pass --folder")
     return found[0]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import sqlite3
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -65,12 +66,15 @@ class PrivateFolder:
     def listing(self) -> Listing:
         """Return the content of the ``.dataset`` file."""
         sample = {name: file.read_bytes() for name, file in list_files(self.path / "sample").items()}
-        key, size = public_key(self.secret_key), self.rules.result_bytes
-        return Listing(self.rules.name, self.chain, self.owner, self.data_hash, key, size, sample)
+        rules, public = self.rules, (self.chain, self.owner, self.data_hash, public_key(self.secret_key))
+        return Listing(rules.name, *public, rules.result_bytes, sample, price=rules.price)
 
     def database(self) -> Database:
-        """Open the database. The caller closes it."""
-        return Database(self.path / "owner.sqlite")
+        """Open the database, or raise `DataError`. The caller closes it."""
+        try:
+            return Database(path := self.path / "owner.sqlite")
+        except sqlite3.Error as error:
+            raise DataError(f"{path} cannot be opened ({error}): check its disk, or restore it") from None
 
     def check_chain(self, chain: bytes, node: str | None) -> None:
         """Raise `DataError` unless the data set belongs to this chain, and its rules are safe there."""
@@ -158,7 +162,7 @@ def create_folder(
                 f"{path} holds a data set of this name that differs in its {what}, and a data set never "
                 f"changes: write another name into {rules_file}"
             )
-    return replace(old, rules=rules)
+    return old
 
 
 def _write(root: Path, name: str, content: bytes | Path) -> None:
