@@ -14,6 +14,7 @@ COMMANDS: Final[dict[str, Lazy]] = {
     "publish": Lazy(
         "data.offer:publish", "Offer a data set, and write the file that researchers need.", "Owners"
     ),
+    "serve": Lazy("data.serve:serve", "Run the scripts that researchers pay for, and answer.", "Owners"),
     "approve": Lazy("data.approvals:approve", "Read a script, try it on the sample, and allow it.", "Owners"),
     "revoke": Lazy(
         "data.approvals:revoke", "End the approvals of an account, of a script, or all.", "Owners"

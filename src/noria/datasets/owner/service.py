@@ -1,0 +1,375 @@
+"""The owner's service: it reads final requests, runs approved scripts and posts the replies.
+
+The access log is its only memory, and each step is written there before it takes effect. An entry goes from
+``seen`` through ``running`` and ``review`` to ``answering`` or ``refusing``. It ends as ``answered``,
+``refused`` or ``expired`` when the chain's state is final. An ``ignored`` one waits for an approval.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import traceback
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from noria.bindings.access import ChainAccessError, ParentAccess
+from noria.datasets.envelopes import (
+    REASON_BYTES_MAX,
+    Question,
+    Reply,
+    new_key,
+    open_question,
+    public_key,
+    seal_reply,
+)
+from noria.datasets.errors import BadEnvelope, DataError
+from noria.datasets.hub.calls import answer_call, answer_gas, refuse_call
+from noria.datasets.hub.views import (
+    PAGE,
+    Request,
+    State,
+    read_fee,
+    read_final_requests,
+    read_question,
+    read_reply,
+    read_request,
+    read_set,
+)
+from noria.datasets.owner.database import ATTEMPTS_MAX, Database, Entry, NotAllowed, Permit
+from noria.datasets.owner.posting import sign_post
+from noria.datasets.owner.private_folder import PrivateFolder
+from noria.datasets.running import NoEnclaveYet, Outcome, RunFailed
+from noria.execution.system_contracts import DATA_MARKET
+from noria.primitives.addresses import checksum_address
+from noria.primitives.disk.databases import transaction
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+
+LAST_HOUR: Final = 3600
+"""No answer leaves this close to its deadline: the researcher could read it and take the refund."""
+CANCEL_SECONDS: Final = 1800
+"""A stuck answer is cancelled this long before the deadline. A later block would publish it unpaid."""
+REFUSALS_MAX: Final = 10
+"""Refusals for the requests that one account sends in a day. Each costs the owner gas."""
+CROWD_MAX: Final = 256
+"""Requests in progress from accounts that no approval names. More of them wait on disk."""
+RETRY_SECONDS: Final = 60
+POLL_SECONDS: Final = 2.0
+ONCE_SECONDS: Final = 900
+"""How long a single pass waits for the chain after the last change of a request."""
+
+_ACTIVE: Final = ("seen", "running", "review", "answering", "refusing")
+
+
+class Service:
+    """Serves one data set. The caller holds the folder's lock.
+
+    Parameters
+    ----------
+    run
+        Runs a script under the owner's rules. Any exception but `NoEnclaveYet` is a machine failure.
+    say
+        Gets each change of state. These lines are public: they hold no argument, result or traceback.
+    clock
+        Unix time. The head's time alone would stand still on a stalled chain.
+    """
+
+    def __init__(
+        self,
+        folder: PrivateFolder,
+        database: Database,
+        access: ParentAccess,
+        key: PrivateKey,
+        run: Callable[[Permit], Awaitable[Outcome]],
+        say: Callable[[str], None],
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._folder, self._database, self._access, self._key = folder, database, access, key
+        self._run, self._say, self._clock = run, say, clock
+        self._job: tuple[Entry, Permit, asyncio.Future[Outcome]] | None = None
+        self._last = database.last_entry()
+        self._pauses: dict[bytes, tuple[float, bool]] = {}
+        """For a question whose run has failed: when to try again, and whether an enclave was missing."""
+        self._said: dict[int, str] = {}
+        self._version = self._head_number = self._head_time = 0
+        self._crowd: set[int] = set()
+        self._is_crowded = self._is_busy = self._has_more = self._is_once = False
+        self._changed = time.monotonic()
+
+    async def serve(self, once: bool = False) -> None:
+        """Serve for ever, or until the requests of this moment need only a review or an enclave.
+
+        Raises `DataError` if a single pass waits too long for the chain.
+        """
+        known, self._is_once = await self._asked(), once
+        try:
+            while True:
+                try:
+                    await self.step()
+                    if once and not self._is_busy and self._count >= min(known, await self._asked()):
+                        return
+                    if self._job is not None and not self._has_more:
+                        await asyncio.wait([self._job[2]], timeout=POLL_SECONDS)
+                    elif not self._has_more:
+                        await self._access.wait_head(self._head_number, POLL_SECONDS)
+                except ChainAccessError as error:
+                    self._tell(0, f"waiting for the node: {error}")
+                    await asyncio.sleep(POLL_SECONDS)
+                if once and self._job is None and time.monotonic() > self._changed + ONCE_SECONDS:
+                    raise DataError("requests still wait for the chain: check the node, and serve again")
+        except asyncio.CancelledError:
+            self._collect()
+            if self._job is not None:
+                self._job[2].cancel()
+                if (entry := self._reload(self._job[0])).state == "running":
+                    self._save(entry, state="seen")  # The owner's own stop is no machine failure.
+            raise
+
+    async def step(self) -> None:
+        """Log the new final requests, and take each unfinished one as far as it can go."""
+        self._collect()
+        head, final = await self._access.head(), await self._access.finalised_number()
+        self._head_number, self._head_time = head.number, head.timestamp
+        await self._read_new()
+        self._revive()
+        self._crowd, self._is_busy = set(), self._has_more
+        for entry in sorted(self._database.entries(*_ACTIVE), key=self._priority):
+            try:
+                await self._advance(entry, final)
+            except ChainAccessError as error:
+                self._waits(entry, f"the chain: {error}")
+        self._is_busy |= self._job is not None or self._has_room
+
+    @property
+    def _now(self) -> float:
+        return max(self._head_time, self._clock())
+
+    @property
+    def _count(self) -> int:
+        return self._last.request if self._last else 0
+
+    @property
+    def _has_room(self) -> bool:
+        return self._is_crowded and len(self._crowd) <= CROWD_MAX // 2
+
+    def _priority(self, entry: Entry) -> tuple[bool, bool, int]:
+        return not entry.sent, not self._database.names(entry.asker), entry.deadline
+
+    async def _asked(self) -> int:
+        published = await read_set(self._access, self._folder.set)
+        return published.requests if published else 0
+
+    async def _read_new(self) -> None:
+        if self._last and not await read_request(self._access, Hash32(self._last.question)):
+            self._last = None  # A development chain can undo final blocks.
+        found = await read_final_requests(self._access, self._folder.set, self._count)
+        for each in found:
+            new = Entry(each.number, each.id, each.asker, each.price, each.deadline, int(self._now))
+            self._last = self._database.entry(each.number, each.id) or self._save(new)
+        self._has_more = len(found) == PAGE
+        if await self._asked() > self._count and not self._has_more:
+            self._tell(0, f"request {self._count + 1}: waiting until its block is final")
+        else:
+            self._said.pop(0, None)
+
+    def _revive(self) -> None:
+        """Take up the ignored requests that a new approval covers, or that have found room."""
+        version = self._database.version()
+        if version == self._version and not self._has_room:
+            return
+        self._version, self._is_crowded, room = version, False, CROWD_MAX - len(self._crowd)
+        for entry in self._database.ignored(self._now + LAST_HOUR):
+            if not (is_named := self._database.names(entry.asker)) and room <= 0:
+                self._is_crowded = True
+                continue
+            with suppress(NotAllowed):
+                if (stored := self._database.outcome(self._admit(entry).key)) and stored.review == "withheld":
+                    continue
+                self._save(entry, state="seen", reason="")
+                room -= not is_named
+
+    async def _advance(self, entry: Entry, final: int) -> None:
+        request = await read_request(self._access, Hash32(entry.question))
+        is_late = self._now > entry.deadline - CANCEL_SECONDS
+        is_stuck = is_late and entry.sent and not entry.transaction
+        if is_stuck and (raw := await sign_post(self._access, self._key, b"", 0, entry.raw)):
+            entry = self._save(entry, raw=raw, reason="no block took the answer in time, so it was cancelled")
+            await self._access.send(raw)
+        if request is not None and request.state != State.OPEN:
+            await self._settle(entry, request, final)
+        elif request is None or self._now > entry.deadline:
+            block = await self._access.block(final)
+            if block is not None and block.timestamp > entry.deadline:
+                self._save(entry, state="expired", raw=b"")
+            elif request is not None and entry.transaction:
+                await self._post(entry, request)
+            else:
+                self._waits(entry, "its expiry", is_busy=False)
+        else:
+            await self._post(await self._read_question(entry, request), request)
+
+    async def _settle(self, entry: Entry, request: Request, final: int) -> None:
+        """Copy a request's end from the chain, also if the log has lost the steps before it."""
+        if request.state != State.EXPIRED and (not entry.transaction or request.closed_block <= final):
+            block = request.closed_block
+            with suppress(ChainAccessError):  # The node may have removed old blocks.
+                entry = await self._read_question(entry, request)
+                logs = await self._access.logs([DATA_MARKET], [None, [request.id]], block, block)
+                reply = await read_reply(self._access, request)
+                entry = replace(entry, reply=reply, transaction=logs[-1].transaction if logs else b"")
+            if request.state == State.ANSWERED and not entry.sent:
+                entry = replace(entry, sent=True, reason="restored from the chain")
+                with suppress(NotAllowed):
+                    self._admit(entry)  # It has used a run.
+            entry = self._save(entry, state="answering" if entry.sent else "refusing")
+        if request.closed_block > final:
+            self._waits(entry, "the finality of its end")
+            return
+        paid = (
+            entry.price - await read_fee(self._access, entry.price) if request.state == State.ANSWERED else 0
+        )
+        self._save(entry, state=request.state.name.lower(), paid=paid, raw=b"")
+
+    async def _open(self, request: Request) -> Question | None:
+        sealed, chain = await read_question(self._access, request), self._access.genesis_root
+        with suppress(BadEnvelope):
+            return open_question(sealed, self._folder.secret_key, chain, request.set, request.asker)
+        return None
+
+    async def _read_question(self, entry: Entry, request: Request) -> Entry:
+        if entry.script is None and (question := await self._open(request)):
+            return self._save(entry, script=question.script_hash, arguments=question.arguments)
+        return entry
+
+    async def _post(self, entry: Entry, request: Request) -> None:
+        """Send the stored reply. If there is none yet, seal one and store it first."""
+        sealed, is_answer, size = entry.reply, entry.sent, self._folder.rules.result_bytes
+        reply = None
+        if not sealed:
+            if (reply := self._decide(entry)) is None:
+                return
+            question, is_answer = await self._open(request), reply.outcome != "refused"
+            key = question.reply_key if question else public_key(new_key())
+            sealed = seal_reply(reply, key, self._access.genesis_root, request.id, size)
+        data = (answer_call if is_answer else refuse_call)(request.id, sealed)
+        gas = answer_gas(size if is_answer else REASON_BYTES_MAX)
+        raw = await sign_post(self._access, self._key, data, gas, entry.raw)
+        # The nonce may have moved on because a block has just taken this very reply.
+        if raw is None or await read_request(self._access, request.id) != request:
+            self._waits(entry, "an earlier transaction of the owner's account")
+            return
+        # No other task runs between these checks and the sending. A block has shown a reply with a
+        # `transaction` to everybody, so only its repetition can still earn the price.
+        entry = self._reload(entry)
+        if reply is not None and self._decide(entry) != reply:
+            self._is_busy = True
+        elif is_answer and not entry.transaction and self._now > entry.deadline - LAST_HOUR:
+            self._waits(entry, "a block; its answer cannot be repeated in the last hour", is_busy=False)
+        else:
+            state = "answering" if is_answer else "refusing"
+            reason = reply.text.decode() if reply and not is_answer else entry.reason
+            entry = self._save(entry, state=state, reason=reason, reply=sealed, sent=is_answer, raw=raw)
+            await self._access.send(raw)
+            self._waits(entry, "a block")
+
+    def _admit(self, entry: Entry) -> Permit:
+        if entry.script is None or entry.arguments is None:
+            raise NotAllowed("the owner cannot read the question")
+        return self._database.admit(entry.asker, entry.script, entry.arguments)
+
+    def _decide(self, entry: Entry) -> Reply | None:
+        """Return the reply that the current rules give. Without one, start the script if it is its turn."""
+        is_named = self._database.names(entry.asker)
+        try:
+            if self._now > entry.deadline - LAST_HOUR:
+                raise NotAllowed("no answer was ready an hour before the deadline: ask with a later one")
+            if not is_named and len(self._crowd - {entry.request}) >= CROWD_MAX:
+                self._is_crowded = True
+                raise NotAllowed("too many requests are in progress")
+            permit = self._admit(entry)
+            if (stored := self._database.outcome(permit.key)) and stored.review == "withheld":
+                raise NotAllowed("the owner has reviewed the result, and withholds it")
+        except NotAllowed as error:
+            if is_named and self._database.refusals(entry.asker, entry.time - 86400) < REFUSALS_MAX:
+                return Reply("refused", str(error).encode())
+            self._save(entry, state="ignored", reason=str(error))
+            return None
+        if not is_named:
+            self._crowd.add(entry.request)
+        if stored is None:
+            self._start(entry, permit)
+            return None
+        entry = self._save(entry, outcome=stored.id, state="review" if stored.review == "waiting" else "seen")
+        if stored.review == "waiting":
+            self._waits(entry, "your review: see `noria data release`", is_busy=False)
+            return None
+        return Reply("failed") if stored.result is None else Reply("answer", stored.result)
+
+    def _start(self, entry: Entry, permit: Permit) -> None:
+        until, lacks_enclave = self._pauses.get(entry.question, (0, False))
+        if self._job is not None and self._job[0].question == entry.question:
+            return
+        if entry.state == "running":
+            self._fail(entry, permit, RunFailed("the service was killed during the run"), pause=0)
+            self._is_busy = True
+        elif self._clock() < until or (lacks_enclave and self._is_once):
+            what = "an acceptable enclave" if lacks_enclave else "another attempt after a machine failure"
+            self._waits(entry, what, is_busy=not lacks_enclave)
+        elif self._job is not None:
+            self._waits(entry, f"the script of request {self._job[0].request}")
+        else:
+            self._job = self._save(entry, state="running"), permit, asyncio.ensure_future(self._run(permit))
+
+    def _collect(self) -> None:
+        """Store the outcome of a run that has ended."""
+        if self._job is None or not self._job[2].done():
+            return
+        (entry, permit, job), self._job = self._job, None
+        entry = self._reload(entry)
+        if error := job.exception():
+            self._fail(entry, permit, error, RETRY_SECONDS)
+            return
+        ran, review = job.result(), self._folder.rules.review
+        with transaction(self._database.connection):
+            self._database.store(permit, ran.result, ran.log, ran.fuel, ran.enclaves, ran.cost, review)
+            self._save(entry, enclaves=(*entry.enclaves, *ran.enclaves))
+
+    def _fail(self, entry: Entry, permit: Permit, error: BaseException, pause: float) -> None:
+        enclaves, cost = (error.enclaves, error.cost) if isinstance(error, RunFailed) else ((), 0)
+        lacks_enclave = isinstance(error, NoEnclaveYet) and not enclaves and not cost
+        log = "".join(traceback.format_exception_only(error)).encode(errors="replace").decode()
+        with transaction(self._database.connection):
+            if not lacks_enclave and self._database.note_failure(permit.key) >= ATTEMPTS_MAX:
+                pause = 0
+            state = "seen" if entry.state == "running" else entry.state
+            self._save(entry, state=state, log=log, enclaves=(*entry.enclaves, *enclaves))
+        if entry.state == "running":
+            self._pauses[entry.question] = self._clock() + pause, lacks_enclave
+
+    def _reload(self, entry: Entry) -> Entry:
+        return self._database.entry(entry.request, entry.question) or entry
+
+    def _save(self, entry: Entry, **changes: Any) -> Entry:
+        new, old = replace(entry, **changes), self._database.entry(entry.request, entry.question)
+        if new != old:
+            self._database.save(new)
+        if old is None or new.state != old.state:
+            self._changed = time.monotonic()
+            if old is None or new.state != "seen":
+                self._say(f"request {new.request} of {checksum_address(new.asker)}: {new.state}")
+        if new.state not in _ACTIVE:
+            self._said.pop(new.request, None)
+            self._pauses.pop(new.question, None)
+        return new
+
+    def _waits(self, entry: Entry, what: str, is_busy: bool = True) -> None:
+        self._is_busy |= is_busy
+        self._tell(entry.request, f"request {entry.request}: waiting for {what}")
+
+    def _tell(self, subject: int, line: str) -> None:
+        if self._said.get(subject) != line:
+            self._said[subject] = line
+            self._say(line)
