@@ -71,6 +71,7 @@ export function valueOf({ name, type, value }, contract) {
   if (type === "address") return who(value);
   if (!/^u?int/.test(type)) return untrusted(String(value));
   if (contract === "Portal" && name === "amount") return count(value); // It counts tokens.
+  if (contract === "DataMarket" && name === "price") return amount(value); // It buys an answer, not fuel.
   if (contract && AMOUNTS.test(name)) return amount(value);
   return contract && PRICES.test(name) ? [hourlyPrice(value), " per core-hour"] : count(value);
 }
