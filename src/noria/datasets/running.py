@@ -22,7 +22,8 @@ from noria.client.wallet import Wallet
 from noria.datasets.errors import DataError
 from noria.datasets.scripts import BadScript
 from noria.market.enclaves.rule import EnclaveRule
-from noria.market.requester.errors import NoEnclave, NoMiners
+from noria.market.requester.errors import JobError
+from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work import workers
@@ -53,7 +54,7 @@ class RunFailed(DataError):
 
 
 class NoEnclaveYet(RunFailed):
-    """No acceptable enclave has taken the job."""
+    """No enclave has received the job's key, so the script has not started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,18 +176,21 @@ def _run_in_enclaves(
             title="private data",
         )
     except Exception as error:
-        raise RunFailed(f"cannot order an enclave: {error}") from error
-    with executor:
-        executor._files.fix(source)
-        future = executor.submit_archive("main", archive, conclude)
-        problem = future.exception()
-    view = executor.stats()
-    keyed, cost = tuple(place.miner for place in view.places if place.ordered), int(view.spent)
+        raise NoEnclaveYet(f"cannot order an enclave: {error}") from error
+    problem = None
+    try:
+        with executor:
+            executor._files.fix(source)
+            outcome = executor.submit_archive("main", archive, conclude).result()
+    except Exception as error:
+        problem = error
+    custody, cost = executor._job_thread.custody, int(executor.stats().spent)
+    holders = tuple(map(checksum_address, custody.holders if custody else ()))
     if problem is None:
-        return replace(future.result(), enclaves=keyed, cost=cost)
-    kind = NoEnclaveYet if isinstance(problem, NoEnclave | NoMiners) else RunFailed
+        return replace(outcome, enclaves=holders, cost=cost)
+    kind = NoEnclaveYet if isinstance(problem, JobError) and not holders else RunFailed
     failed = kind(f"no enclave has run the script: {problem}")
-    failed.enclaves, failed.cost = keyed, cost
+    failed.enclaves, failed.cost = holders, cost
     raise failed from problem
 
 
@@ -214,8 +218,8 @@ def _conclude(result_bytes: int, notices: list[str], ended: workers.Outcome) -> 
 def _compact(body: bytes, result_bytes: int) -> bytes:
     """Write the script's JSON anew, so that nothing but a value leaves."""
     size = f"more than {result_bytes:,}"
-    # The sandbox writes spaces and escapes, which at most triple the length.
-    if len(body) <= 4 * result_bytes + 64:
+    # The sandbox writes spaces and escapes, which need up to six bytes for one.
+    if len(body) <= 6 * result_bytes + 64:
         value = json.loads(decode(body), parse_constant=_CONSTANTS.get, object_pairs_hook=_unique)
         result = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
         if len(result) <= result_bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import codecs
-import filecmp
 import gzip
 import io
 import re
@@ -19,6 +18,7 @@ from xml.etree import ElementTree
 from noria.client.files.trees import scan
 from noria.datasets.errors import DataError
 from noria.datasets.listing import SAMPLE_BYTES_MAX, check_names
+from noria.primitives.disk.files import sha256_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.functions import CannotTravel
 
@@ -28,7 +28,7 @@ TEXT_BYTES_MAX: Final = 64 << 20
 """The most text that stays in memory: the unpacked sample, or the shared strings of a workbook."""
 TITLES_MAX: Final = 5
 
-_TABLE: Final = re.compile(r"\.(csv|tsv|tab)(\.gz)?$|\.(xls[xm]|ods)$", re.IGNORECASE)
+_TABLE: Final = re.compile(r"\.(csv|tsv|tab)(\.gz)?$|\.xls[xm]$", re.IGNORECASE)
 _NESTED: Final = re.compile(r"\.((geo)?json|xml|ya?ml|html?)(\.gz)?$", re.IGNORECASE)
 _MAGICS: Final = {
     b"\xd0\xcf\x11\xe0": "an .xls or encrypted workbook",
@@ -46,6 +46,7 @@ _ASCII, _LEGACY = "ASCII", "a code page such as cp1252"
 _SEPARATORS: Final = ",;\t|"
 _PLAIN: Final = str.maketrans(";\t|.", ",,,,", "\"' \r\n\ufeff")
 """Makes a record look the same under all separators, quotes and decimal marks."""
+_LOOSE: Final = str.maketrans(",-/:", "    ", "0")
 
 
 class BadSample(DataError):
@@ -76,6 +77,8 @@ def check_sample(data: Path, sample: Path) -> tuple[dict[str, bytes], list[str]]
     """
     real = {name: _File(name, path) for name, path in list_files(data).items()}
     given = list_files(sample)
+    if sheet := next((name for name in real if name.lower().endswith(".ods")), None):
+        raise BadSample(f"the sandbox has no reader for {sheet}: save it as .xlsx, and the sample too")
     if data.is_dir() != sample.is_dir():
         raise BadSample(f"{data} is a {'folder' if data.is_dir() else 'file'}: give such a sample too")
     if sum(path.stat().st_size for path in given.values()) > SAMPLE_BYTES_MAX:
@@ -209,6 +212,11 @@ def _cells(line: str) -> list[str]:
     return [cell for each in re.split(f"[{_SEPARATORS}]", line) if (cell := each.strip("\"' \n"))]
 
 
+def _loose(line: str) -> str:
+    """Ignore what a spreadsheet changes in a record: capitals, zeros and the order within dates."""
+    return " ".join(sorted(line.casefold().translate(_LOOSE).split()))
+
+
 def _refuse_shared(real: list[_File], fakes: list[_File]) -> None:
     known: dict[str, tuple[_File, int, bool]] = {}
     size = 0
@@ -216,25 +224,27 @@ def _refuse_shared(real: list[_File], fakes: list[_File]) -> None:
         for number, line, is_header in fake.records():
             if (size := size + len(line) + 100) > TEXT_BYTES_MAX:
                 raise BadSample(f"{fake.path} has too many lines for a sample: keep fewer records")
-            known.setdefault(line, (fake, number, is_header))
-    unread = [(fake.path.stat().st_size, fake) for fake in fakes if fake.note]
+            if line not in known or not is_header:
+                known[line] = fake, number, is_header
+    similar = {_loose(line): found for line, found in known.items() if len(line) > 16 and not found[2]}
+    sizes = {fake.path.stat().st_size for fake in fakes} - {0}
+    copies = {sha256_of(fake.path): fake.path for fake in fakes}
     for file in real:
         for number, line, is_header in file.records():
-            if line in known:
-                fake, place, is_sample_header = known[line]
-                if not (is_header and is_sample_header):
-                    raise BadSample(
-                        f"line {place} of {fake.path} is line {number} of {file.path}, and everybody can "
-                        "read the sample: replace that line with an invented record"
-                    )
-                if re.search(r"(^|,)-?\d+(,|$)", line) or not _TABLE.search(file.name):
-                    fake.note = (
-                        f"line {place} of {fake.path} is also in the data: make sure that it is a header"
-                    )
-        size = file.path.stat().st_size
-        for fake in (fake for length, fake in unread if length == size > 0):
-            if filecmp.cmp(fake.path, file.path, shallow=False):
-                raise BadSample(f"{fake.path} is a copy of {file.path}: give a sample of invented records")
+            if line not in known:
+                if found := similar.get(_loose(line)):
+                    found[
+                        0
+                    ].note = f"line {found[1]} of {found[0].path} resembles line {number} of {file.path}"
+                continue
+            fake, place, is_sample_header = known[line]
+            where = f"line {place} of {fake.path} is line {number} of {file.path}"
+            if not (is_header and is_sample_header):
+                raise BadSample(f"{where}, and everybody can read the sample: write an invented record there")
+            if number > 1 or re.search(r"(^|,)-?\d+(,|$)", line) or not _TABLE.search(file.name):
+                fake.note = f"{where}: make sure that it is a header, and no record"
+        if file.path.stat().st_size in sizes and (copy := copies.get(sha256_of(file.path))):
+            raise BadSample(f"{copy} is a copy of {file.path}: give a sample of invented records")
 
 
 def _compare_forms(real: _File, fake: _File) -> list[str]:

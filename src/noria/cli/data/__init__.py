@@ -7,6 +7,9 @@ import typer
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
 
 COMMANDS: Final[dict[str, Lazy]] = {
+    "try": Lazy(
+        "data.trying:try_script", "Run a script on a data set's sample, free of charge.", "Researchers"
+    ),
     "ask": Lazy("data.ask:ask", "Pay for the result of an approved script.", "Researchers"),
     "requests": Lazy(
         "data.ask:requests", "List your questions with their answers, and collect refunds.", "Researchers"

@@ -53,6 +53,7 @@ from noria.client.wallet import open_wallet
 from noria.market.enclaves.rule import protection_of
 from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.requester.confidential.enclave_search import EnclaveSearch
+from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.confidential.sealed_units import SealedFolder
 from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
@@ -142,6 +143,7 @@ class JobThread:
         self._is_closed = False
         self._final: JobView | None = None
         self.job_key = None if settings.rule is None else JobKey.generate()
+        self.custody: KeyCustody | None = None
         self.estimates = FuelEstimates()
         self.wallet = settings.wallet or open_wallet()
         self._threads = JobLoop()
@@ -340,6 +342,7 @@ class JobThread:
             config = await hire_enclaves(
                 connected, config, search, settings.rule, self.job_key, banned, has_files
             )
+            self.custody = config.custody
         runner = JobRunner(
             connected.job_contract(self.wallet),
             transport,

@@ -41,6 +41,11 @@ class KeyCustody:
         self._platforms: dict[bytes, Address] = {}
         self._deliveries: Counter[Address] = Counter()
 
+    @property
+    def holders(self) -> tuple[Address, ...]:
+        """The miners whose enclaves may have the key."""
+        return tuple(self._deliveries)
+
     async def wrap(self, claimant: Claimant, attestation: Attestation) -> bytes:
         """Verify an enclave and return the job's key, encrypted to it.
 
