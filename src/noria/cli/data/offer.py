@@ -56,8 +56,12 @@ app = typer.Typer()
 @with_groups
 def publish(
     *,
-    data: Annotated[Path | None, typer.Argument(help="The real records: a file or a folder.")] = None,
-    sample: Annotated[Path | None, typer.Option(help="Invented records in the same form; public.")] = None,
+    data: Annotated[
+        Path | None, typer.Argument(exists=True, help="The real records: a file or a folder.")
+    ] = None,
+    sample: Annotated[
+        Path | None, typer.Option(exists=True, help="Invented records in the same form; public.")
+    ] = None,
     rules: Annotated[Path, typer.Option(help="File with the name, price and rules.")] = Path("rules.toml"),
     resume: Annotated[
         str | None, typer.Option(help="Finish this data set, or write its file again.", metavar="NAME")
