@@ -1,7 +1,7 @@
 r"""Reads the steps of a page: the files that its reader saves, the commands, and the output that it shows.
 
 - An ``sh`` block holds one command on each line. A final backslash continues the line.
-- A command must succeed, unless its comment says "fails".
+- A command must succeed, unless its comment says "fails" or names another status, as "exit status 4" does.
 - A command whose comment says "keeps running" ends its block. The next commands run in a second terminal,
   as soon as it has printed the output that the page shows.
 - A command whose comment begins like "on ws2, ws3 and ws4" or "on the laptop" runs on these machines, which
@@ -49,6 +49,11 @@ class Commands:
 def says(line: str, words: str) -> bool:
     """Tell whether a command's comment contains the words."""
     return words in line.partition("  # ")[2]
+
+
+def expected_status(line: str) -> int:
+    named = re.search(r"  # exit status (\d+)", line)
+    return int(named[1] if named else says(line, "fails"))
 
 
 def opening(page: str) -> str:

@@ -17,7 +17,7 @@ import pytest
 
 from noria.work.folders import CACHE_VARIABLE, cache_folder
 from tests.conftest import PEERS, REPOSITORY
-from tests.guides.page import Commands, File, says, steps
+from tests.guides.page import Commands, File, expected_status, says, steps
 from tests.lab.machines import UNSHARE, Command, Machine, wait_for
 from tests.lab.wiring import Lab
 
@@ -98,7 +98,7 @@ class Reader:
             return self._make(line)
         if place := re.search(r"  # on (ws\d[^:]*|the laptop)", line):
             return self._run_elsewhere(line, re.findall(r"ws\d|laptop", place[1]))
-        output = self._start(line, "~/.terminal").finish(1 if says(line, "fails") else 0, COMMAND_SECONDS)
+        output = self._start(line, "~/.terminal").finish(expected_status(line), COMMAND_SECONDS)
         print(f"$ {line}\n{output}")
         return output
 

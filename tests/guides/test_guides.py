@@ -22,6 +22,7 @@ RUN_ELSEWHERE = {
     "examples/court/README.md": "docs/guide/court.md",
     "examples/inference/README.md": "docs/guide/inference.md",
     "examples/insurer/README.md": "docs/guide/applications.md",
+    "examples/private-data/README.md": "docs/guide/private-data.md",
     "examples/words/README.md": "tests/examples/test_words.py",
 }
 """Examples that are too costly to run twice, each with the page or test that runs it."""

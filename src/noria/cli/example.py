@@ -76,6 +76,9 @@ CATALOGUE: Final = {
     "court": Example("Catch a miner that lies, and get a refund.", ("python refund.py",)),
     "demo": Example("Follow a job until its work earns a block.", (PILLOW, "python demo.py")),
     "confidential": Example("Score records in enclaves.", (f"{NETWORK} --enclaves", "python risk.py")),
+    "private-data": Example(
+        "Sell answers about records that stay secret.", ("python invent.py", "cat README.md")
+    ),
     "inference": Example("Chat with a language model, and catch a miner that cheats.", ("cat README.md",)),
     "oracle": Example("Bring data to contracts. Has the interfaces for Solidity.", ("cat README.md",)),
     "insurer": Example("Ask a website and a model from a child chain, and pay a token.", ("cat README.md",)),

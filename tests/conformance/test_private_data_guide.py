@@ -1,0 +1,32 @@
+"""The guide's regression in simulated enclaves. Its first compilation is too long for the ordinary tests."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.conftest import REPOSITORY
+from tests.guides.reader import Reader, missing_requirement, offline_machine
+from tests.test_documents import section
+
+MARK = b"Invented Patient"
+
+
+@pytest.mark.conformance
+@pytest.mark.timeout(1800)
+@pytest.mark.usefixtures("science")
+def test_a_reader_fits_a_regression_and_only_the_owner_stores_a_record(tmp_path) -> None:
+    if reason := missing_requirement():
+        pytest.skip(reason)
+    text = section(REPOSITORY / "docs/guide/private-data.md", "Try it in simulated enclaves")
+    home = tmp_path / "reader"
+    with offline_machine(tmp_path / "machine") as machine, closing(Reader(machine, home)) as reader:
+        reader.follow(text)
+        reader.run("noria network down")
+    files = [path for path in home.rglob("*") if path.is_file()]
+    assert any(path.name == "journal.sqlite" and "noria-network" in path.parts for path in files)
+    holders = sorted((path.parent.name, path.name) for path in files if MARK in path.read_bytes())
+    assert holders == [
+        ("data", "patients.csv"),
+        ("in-enclaves", "invent.py"),
+        ("in-enclaves", "patients.csv"),
+    ]
