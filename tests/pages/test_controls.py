@@ -227,3 +227,11 @@ def test_numbers_are_rounded_for_reading_or_exact(tab, dev):
         "percent('0', 0n)": "0%",
     }
     assert {call: tab.run(f"import('/format.js').then(f => f.{call})") for call in expected} == expected
+
+
+def test_the_price_of_a_data_sets_answer_is_not_shown_per_core_hour(tab, dev):
+    tab.open(dev)
+    price = json.dumps({"name": "price", "type": "uint256", "value": str(5 * 10**18)})
+    shown = tab.run(f"import('/events.js').then(e => JSON.stringify(e.valueOf({price}, 'DataMarket')))")
+    assert '"5 NOR"' in shown
+    assert "core-hour" not in shown
