@@ -79,6 +79,7 @@ def test_printed_text_exceptions_written_files_returned_objects(data, capfd, cap
         ("return '\\ud800'", "surrogates"),
         ("import json; json.dumps = lambda *a, **k: '7 Rumpel'", "Extra data"),
         ("import json; json.dumps = lambda *a, **k: '1e999'", "cannot leave"),
+        ("import json; json.dumps = lambda *a, **k: '[' * 1100", "nested too deeply"),
         ("import json; json.dumps = lambda *a, **k: {1}", "cannot leave"),
         ("import json; json.dumps = lambda *a, **k: b'\\xff'", "cannot leave"),
     ],
@@ -109,6 +110,7 @@ def test_warnings_of_the_source_and_of_the_run_are_logged(data):
     assert outcome.log.splitlines() == [f"warning: {text}" for text in outcome.warnings]
 
 
+@pytest.mark.long
 def test_averaging_away_a_scripts_noise(data):
     first = json.loads(run(data, NOISE, {"a": 1, "b": 2}).result)
     assert json.loads(run(data, NOISE, {"b": 2, "a": 1}, fuel=10**11).result) == first

@@ -25,6 +25,7 @@ from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import JobError
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3
+from noria.primitives.json_limits import is_deep
 from noria.primitives.types import Hash32
 from noria.work import workers
 from noria.work.capture.scripts import ScriptError, read_script
@@ -208,7 +209,8 @@ def _conclude(result_bytes: int, notices: list[str], ended: workers.Outcome) -> 
             more, body = split_notices(body)
             notices = [*notices, *more]
             result = _compact(body, result_bytes)
-    except (ValueError, TypeError, RecursionError) as error:
+    except Exception as error:
+        # An error that escaped would count as a machine failure, which is refunded, and so a free probe.
         reason = f"the result cannot leave: {error}"
     lines = [ended.log.decode(errors="replace"), *(f"warning: {text}" for text in notices), reason]
     log = printable("\n".join(line.rstrip("\n") for line in lines if line))
@@ -220,7 +222,9 @@ def _compact(body: bytes, result_bytes: int) -> bytes:
     size = f"more than {result_bytes:,}"
     # The sandbox writes spaces and escapes, which need up to six bytes for one.
     if len(body) <= 6 * result_bytes + 64:
-        value = json.loads(decode(body), parse_constant=_CONSTANTS.get, object_pairs_hook=_unique)
+        if is_deep(text := decode(body)):
+            raise ValueError("it is nested too deeply")
+        value = json.loads(text, parse_constant=_CONSTANTS.get, object_pairs_hook=_unique)
         result = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
         if len(result) <= result_bytes:
             return result
