@@ -6,6 +6,7 @@ import asyncio
 import subprocess
 import sys
 import time
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,11 +21,13 @@ from noria.enclave import supervisor
 from noria.enclave.collateral_cache import CollateralCache
 from noria.enclave.hosts import SimulatedHost
 from noria.enclave.process import EnclaveFailed, WorkerCommand, running_worker
+from noria.enclave.supervisor import EnclaveSupervisor
 from noria.market.messages import endorsement_digest
 from noria.node.devnet.processes import read_pid_file, write_pid_file
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import recover_address
 from noria.work.ids import program_id
+from noria.work.runtimes import SCIENCE, pinned
 from noria.work.sealing import JobKey
 from tests.attestation.mock_pccs import MockPccs
 from tests.enclave.enclaves import BLOCK, crash, simulated_enclave, until
@@ -189,3 +192,20 @@ async def test_a_worker_that_watches_nothing_ends_with_its_node(tmp_path: Path) 
         assert read_pid_file(tmp_path / "pid")
         node.kill()
     await until(lambda: read_pid_file(tmp_path / "pid") is None)
+
+
+def test_a_simulated_worker_gets_science_only_on_request_and_reports_a_long_start(tmp_path):
+    now, science = [0.0], tmp_path / "science.wasm"
+    plain, both = (
+        SimulatedHost(tmp_path, MINER.address, 1, tmp_path, tmp_path, science=each)
+        for each in (None, science)
+    )
+    assert both.programs == (*plain.programs, pinned(SCIENCE).program_id)
+    for host, modules in ((plain, 1), (both, 2)):
+        with host.prepared() as command:
+            assert list(command.arguments).count("--module") == modules
+    chain = {"recent_block": lambda: None, "is_canonical": bool, "report": print}
+    enclave = EnclaveSupervisor(both, MINER, bytes(32), clock=lambda: now[0], **chain)
+    now[0] = 150
+    with closing(enclave.pool):
+        assert enclave.waiting.endswith("compiles python-science for 6 minutes (2 min so far)")
