@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import warnings
 from contextlib import closing, suppress
 from functools import partial
 from typing import Annotated
@@ -13,7 +14,7 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_floor_price
 from noria.cli.data.owner_options import NameArgument, OwnerOptions, open_folder, owner_key, published
-from noria.cli.shared.errors import CommandError, one_line
+from noria.cli.shared.errors import CommandError, one_line, show_warning
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
@@ -24,6 +25,7 @@ from noria.datasets.owner.database import Permit
 from noria.datasets.owner.service import Service
 from noria.datasets.running import Enclaves, NoEnclaveYet, Outcome, run_script
 from noria.market.requester.job_contract import PRICE_FACTOR
+from noria.node.logs import configure_logging
 from noria.primitives.daemon_calls import call_in_daemon
 from noria.primitives.disk.file_lock import lock_as_owner
 
@@ -40,6 +42,8 @@ def serve(
     keys: KeyOptions,
 ) -> None:
     """Run the scripts that researchers pay for, and answer."""
+    configure_logging("warning")
+    warnings.showwarning = show_warning
     folder = open_folder(name, options)
     key, rules = owner_key(folder, keys), folder.rules
     lock = (folder.path / "serve.lock").open("a+")
