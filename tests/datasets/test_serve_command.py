@@ -11,6 +11,7 @@ import pytest
 
 from noria.datasets.envelopes import Reply
 from noria.datasets.hub import calls
+from noria.datasets.running import read_folder, run_script
 from tests.datasets.chain import ASKER, DAY, OWNER
 from tests.datasets.hospital import MARK, open_hospital
 
@@ -115,3 +116,12 @@ async def test_failure_the_owner_loses_its_private_folder_or_its_data_changes(ho
     await hospital.chain.advance(DAY + 9)
     await hospital.transact(OWNER, calls.expire_call(request.id))
     assert await hospital.access.balance(ASKER.address) == before + request.price
+
+
+def test_leak_averaging_away_a_scripts_noise_needs_the_folders_secret(tmp_path):
+    (tmp_path / "patients.csv").write_text("the researcher may know every record")
+    first, again, guessed = (
+        run_script(NOISE, {"age": 40}, read_folder(tmp_path, salt * 32), result_bytes=64, fuel=10**11).result
+        for salt in (b"s", b"s", b"g")
+    )
+    assert float(first) == float(again) != float(guessed)
