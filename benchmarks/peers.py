@@ -170,6 +170,10 @@ def family(pid: int) -> list[int]:
     """Return a process and its descendants."""
     members = [pid]
     for task in Path(f"/proc/{pid}/task").iterdir():
-        for child in (task / "children").read_text().split():
+        try:
+            children = (task / "children").read_text().split()
+        except (FileNotFoundError, ProcessLookupError):  # The thread has ended.
+            continue
+        for child in children:
             members += family(int(child))
     return members
