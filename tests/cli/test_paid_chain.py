@@ -16,6 +16,8 @@ from noria.cli.mining.folder import KEY, PASSWORD, MineFolder
 from noria.cli.shared import node_access, paid_chain
 from noria.cli.shared.errors import CommandError
 from noria.client.providers.local_network import FILE, HERE
+from noria.datasets.listing import write_listing
+from noria.datasets.owner.private_folder import create_folder
 from noria.execution.accounts import dev_accounts
 from tests.cli.command import DevProcess, noria_dev, noria_here, rpc
 from tests.cli.test_spellings import flags, tree
@@ -59,6 +61,12 @@ PAYING = {
     "oracle ask": f"source.json {SIGNED}",
     "oracle publish": f"source.json {SIGNED}",
     "oracle mirror": f"ETH-USD --child shop {SIGNED}",
+    "data publish": f"--resume cardio --folder sets {SIGNED}",
+    "data price": f"cardio 2NOR --folder sets {SIGNED}",
+    "data close": f"cardio --yes --folder sets {SIGNED}",
+    "data serve": f"cardio --folder sets {SIGNED}",
+    "data ask": f"cardio.dataset risk.py {SIGNED}",
+    "data requests": f"--refund {SIGNED}",
 }
 PAYING_FOR_A_STORED_JOB = {"job cancel", "job dispute"}
 READING = {
@@ -66,7 +74,7 @@ READING = {
     *("model import", "model install", "model list", "wallet balance", "enclave list", "doctor"),
     *("miner status", "miner earnings", "miner oracle status", "chain checkpoint"),
     *("child list", "child status", "child add", "oracle list", "oracle verify", "oracle explain"),
-    "oracle request",
+    *("oracle request", "data try", "data approve", "data revoke", "data release", "data log", "data list"),
 }
 
 
@@ -87,6 +95,12 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     )
     with MineFolder(folder / "m") as miner:
         miner.identity()
+    (folder / "risk.py").write_text("def main(): pass")
+    (folder / "a.csv").write_text("age\n40\n")
+    (rules := folder / "rules.toml").write_text('name = "cardio"\nprice = "1 NOR"')
+    owner = dev_accounts()[0].address
+    private = create_folder(folder / "sets", folder / "a.csv", {"a.csv": b"age\n"}, rules, bytes(32), owner)
+    write_listing(folder / "cardio.dataset", private.listing())
     return folder
 
 
