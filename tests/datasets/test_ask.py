@@ -70,11 +70,11 @@ class Desk:
     def requests(self):
         return self.read(views.read_final_requests, self.set, 0)
 
-    def reply(self, outcome, text=b"", call=None):
+    def reply(self, outcome, text=b"", call=None, may_differ=False):
         request = self.requests()[-1]
         sealed = self.read(views.read_question, request)
         question = open_question(sealed, self.secret, self.chain, self.set, self.asker.address)
-        sealed = seal_reply(Reply(outcome, text), question.reply_key, self.chain, request.id, 99)
+        sealed = seal_reply(Reply(outcome, text, may_differ), question.reply_key, self.chain, request.id, 99)
         call = call or (calls.refuse_call if outcome == "refused" else calls.answer_call)
         self.send(call(request.id, sealed))
         return question
@@ -237,6 +237,16 @@ def test_a_result_cannot_steer_the_terminal_and_keeps_its_digits(desk):
     assert shown == '["é\\u009b\\u202e\\udb40\\udc41", 0.12345678901234567890123]\n'
     assert shown.strip() in record
     assert (json.loads(record)["result"], json.loads(record)["outcome"]) == (json.loads(text), "answer")
+
+
+@pytest.mark.parametrize("may_differ", [False, True])
+def test_the_sandboxs_flag_accompanies_each_showing_of_a_result(desk, may_differ):
+    desk.ask()
+    desk.reply("answer", b"7", may_differ=may_differ)
+    for done in desk.ask(), desk.ask(), desk.list():
+        assert (done.returncode, done.stdout[-2:], "may be wrong" in done.stderr) == (0, "7\n", may_differ)
+    for done in desk.ask("--json"), desk.list("--json"):
+        assert json.loads(done.stdout)["may_differ"] is may_differ
 
 
 def test_the_deadline_refunds_and_the_list_needs_no_files(desk):

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from noria.datasets.owner.database import ANYBODY, Approval, Database, Entry, NotAllowed
+from noria.datasets.running import Outcome
 
 ANN, BOB, SCRIPT, OTHER = b"a" * 20, b"b" * 20, b"s" * 32, b"o" * 32
 APPROVAL = Approval(SCRIPT, "risk.py", b"source", {"age": [1, 40]}, 1000, None, (ANN,))
@@ -70,10 +71,11 @@ def test_three_machine_failures_refuse_a_question_until_the_next_approval(databa
 
 def test_the_first_outcome_stays_and_only_more_fuel_repeats_a_failure(database: Database) -> None:
     good, bad = (database.admit(ANN, SCRIPT, {"age": age}) for age in (1, 40))
-    answer = database.store(good, b"7", "", 5, ["0x11"], 10**30, False)
-    failure = database.store(bad, None, "Traceback \ud800", 5, [], 0, True)
+    database.store(good, Outcome(b"7", "", 5, (), ("0x11",), 10**30), False)
+    database.store(bad, Outcome(None, "Traceback \ud800", 5), True)
+    answer, failure = database.outcome(good.key), database.outcome(bad.key)
     assert (answer.cost, answer.review, failure.review) == (10**30, "released", "waiting")
-    assert database.store(good, b"8", "", 5, [], 0, False) == answer
+    database.store(good, Outcome(b"8", "", 5), False)
     database.approve(APPROVAL)
     assert database.outcome(bad.key) == failure
     database.approve(replace(APPROVAL, fuel=1001))

@@ -66,6 +66,15 @@ def test_the_formats_are_those_of_the_protocol():
     assert new_key() != new_key()
 
 
+def test_only_an_answer_carries_the_flag():
+    answer, failure = (
+        seal_reply(Reply(each, b"7", True), KEY, CHAIN, REQUEST, 2) for each in ("answer", "failed")
+    )
+    assert hpke_open(SECRET, REPLY_INFO, answer) == b"\3\0\0\0\x017\0"
+    assert open_reply(answer, SECRET, CHAIN, REQUEST) == Reply("answer", b"7", True)
+    assert open_reply(failure, SECRET, CHAIN, REQUEST) == Reply("failed")
+
+
 @pytest.mark.slow
 @given(st.dictionaries(st.text(max_size=8), JSON, max_size=3))
 def test_all_questions_have_one_length_and_keep_their_values(arguments):
@@ -148,7 +157,7 @@ def test_a_malformed_question_is_refused(plain):
 
 
 @pytest.mark.parametrize(
-    "plain", [b"", bytes(4), b"\3" + bytes(4), b"\0\0\0\0\2x", bytes(5) + b"x", b"\1\0\0\0\1x"]
+    "plain", [b"", bytes(4), b"\4" + bytes(4), b"\0\0\0\0\2x", bytes(5) + b"x", b"\1\0\0\0\1x"]
 )
 def test_a_malformed_reply_is_refused(plain):
     with pytest.raises(BadEnvelope, match="malformed"):

@@ -19,6 +19,7 @@ from noria.datasets.listing import read_listing
 from noria.datasets.owner import private_folder
 from noria.datasets.owner.database import ANYBODY, Approval, Entry, NotAllowed
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
+from noria.datasets.running import Outcome
 from noria.datasets.scripts import script_hash
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
@@ -223,7 +224,7 @@ async def test_an_approval_shows_tries_and_stores_the_script(hospital: Hospital)
     shown = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--yes")
     assert shown.startswith("   1 | def main(min_age):\n")
     assert "returns 20\n" in shown
-    assert "at most 3 answers of 4 KiB can leave through this script\n" in shown
+    assert "at most 3 answers of 4 KiB can leave through this script\neach also carries one yes" in shown
     again = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--runs", "2", "--yes")
     assert "at most 2 answers of 4 KiB can leave through this approval, besides" in again
     Path("risk.py").write_text("def main(min_age): return open('patients.csv').read()")
@@ -257,7 +258,8 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
     with closing(hospital.folder.database()) as database:
         permit = database.admit(ASKER.address, script, {"min_age": 40})
         result = json.dumps(hostile, ensure_ascii=False).encode()
-        stored = database.store(permit, result, f"KeyError: {MARK}\x1b[2J", 5, [BOB], 0, True)
+        database.store(permit, Outcome(result, f"KeyError: {MARK}\x1b[2J", 5, (MARK,), (BOB,)), True)
+        stored = database.outcome(permit.key)
         entry = Entry(
             1, b"a", ASKER.address, 5 * NOR, 9, 0, script, permit.arguments, "review", "", stored.id
         )
@@ -267,6 +269,7 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
         )
         waiting, log = await hospital.ok("release", "cardio"), await hospital.ok("log", "cardio")
         assert f"result {json.dumps(hostile)}" in waiting
+        assert "flag   the sandbox warned" in waiting
         assert log.count("left   nothing") == 2
         await hospital.refuses("has no result", "release", "cardio", "2", code=2)
         await hospital.ok("release", "cardio", "1", "--withhold")

@@ -23,6 +23,9 @@ def main(age):
     print(records)
     print(records, file=sys.stderr)
     open("copy.txt", "w").write(records)
+    if age == "warn":
+        order = [*{0.5, 1.5}]
+        return len(order)
     if age == "raise":
         raise ValueError(records)
     return {"count": records.count("\\n") - 1, "long": records * 9, "object": ValueError(records)}[age]
@@ -67,18 +70,18 @@ async def serve_once(hospital, key=OWNER) -> tuple[int, str]:
 
 
 async def test_leak_free_probing_through_failures_and_a_marked_record_leaves_nowhere(hospital, tmp_path):
-    ways = ["count", "raise", "long", "object"]
-    hospital.approve(ways, runs=4, script=PROBE)
+    ways = ["warn", "count", "raise", "long", "object"]
+    hospital.approve(ways, runs=5, script=PROBE)
     requests = [await hospital.ask(way, script=PROBE) for way in ways]
     code, output = await serve_once(hospital)
     assert code == 0, output
     replies = [await hospital.reply(each) for each in requests]
-    assert replies == [Reply("answer", b"2"), *[Reply("failed")] * 3]
+    assert replies == [Reply("answer", b"2", True), Reply("answer", b"2"), *[Reply("failed")] * 3]
     entries = [hospital.entry(each) for each in requests]
     assert {(each.state, each.paid > 0, len(each.reply)) for each in entries} == {
         ("answered", True, len(entries[0].reply))
     }
-    assert hospital.database.approvals()[0].used == 4
+    assert hospital.database.approvals()[0].used == 5
     assert all(MARK in hospital.database.stored(each.outcome).log for each in entries)
     assert not any(word in output for word in (MARK, "Traceback", "ValueError", "failed", "object"))
     logs = await hospital.access.logs([calls.DataMarket.address], [], 0, 10**6)

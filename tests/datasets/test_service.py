@@ -12,7 +12,7 @@ from noria.datasets.errors import DataError
 from noria.datasets.hub import calls, views
 from noria.datasets.owner import service
 from noria.datasets.owner.database import ANYBODY
-from noria.datasets.running import NoEnclaveYet, RunFailed
+from noria.datasets.running import NoEnclaveYet, Outcome, RunFailed
 from noria.primitives import rlp
 from tests.datasets.chain import ASKER, DAY, OWNER, PRICE, STRANGER
 from tests.datasets.hospital import MARK, open_hospital
@@ -152,6 +152,20 @@ async def test_a_result_waits_for_its_review(tmp_path, decision, state):
         hospital.database.review(hospital.entry(request).outcome, decision)
         await hospital.work()
         assert (await hospital.state(request), len(hospital.runs)) == (state, 1)
+
+
+async def test_leak_the_sandboxs_warnings_leave_as_one_flag_also_after_a_review_and_a_restart(tmp_path):
+    async with open_hospital(tmp_path, "review = true") as hospital:
+        hospital.approve()
+        hospital.script = lambda _: asyncio.sleep(0, Outcome(b"7", MARK, 1, (MARK,)))
+        first = await hospital.ask()
+        await hospital.work()
+        hospital.database.review(hospital.entry(first).outcome, "released")
+        hospital.kill()
+        second = await hospital.ask()
+        await hospital.work()
+        assert [await hospital.reply(each) for each in (first, second)] == [Reply("answer", b"7", True)] * 2
+        assert len(hospital.runs) == 1
 
 
 async def test_only_named_accounts_get_refusals_and_only_so_many_a_day(hospital, monkeypatch):

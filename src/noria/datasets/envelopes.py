@@ -22,7 +22,8 @@ REASON_BYTES_MAX: Final = 256
 
 _QUESTION: Final = b"noria data question 1"
 _REPLY: Final = b"noria data reply 1"
-_OUTCOMES: Final = ("answer", "failed", "refused")
+_KINDS: Final = (("answer", False), ("failed", False), ("refused", False), ("answer", True))
+"""The outcome and the flag, by a reply's first byte."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,10 +37,14 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """A JSON result, a failure without any text, or a refusal with its reason. The text is a stranger's."""
+    """A JSON result, a failure without any text, or a refusal with its reason. The text is a stranger's.
+
+    `may_differ` marks a result of which the sandbox has warned. The warning's words can hold a record.
+    """
 
     outcome: Literal["answer", "failed", "refused"]
     text: bytes = b""
+    may_differ: bool = False
 
 
 def new_key() -> bytes:
@@ -91,16 +96,18 @@ def seal_reply(reply: Reply, key: bytes, chain: Hash32, request: Hash32, result_
         padded = _pad(reason, REASON_BYTES_MAX, "the reason")
     else:
         padded = _pad(reply.text if reply.outcome == "answer" else b"", result_bytes, "the result")
-    return _seal(key, _REPLY + chain + request, bytes([_OUTCOMES.index(reply.outcome)]) + padded)
+    kind = _KINDS.index((reply.outcome, reply.may_differ and reply.outcome == "answer"))
+    return _seal(key, _REPLY + chain + request, bytes([kind]) + padded)
 
 
 def open_reply(sealed: bytes, secret: bytes, chain: Hash32, request: Hash32) -> Reply:
     """Open the reply to a request. Only the request's state says whether the owner was paid."""
     plain = _open(secret, _REPLY + chain + request, sealed)
     text = _unpad(plain[1:])
-    if plain[0] >= len(_OUTCOMES) or (_OUTCOMES[plain[0]] == "failed" and text):
+    if plain[0] >= len(_KINDS) or (_KINDS[plain[0]][0] == "failed" and text):
         raise BadEnvelope("the reply is malformed: tell the data set's owner")
-    return Reply(_OUTCOMES[plain[0]], text)
+    outcome, may_differ = _KINDS[plain[0]]
+    return Reply(outcome, text, may_differ)
 
 
 def _encode(arguments: dict[str, Any]) -> bytes:

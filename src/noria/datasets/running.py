@@ -71,7 +71,7 @@ class Enclaves:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a script did. Only `result` may leave the owner: the rest is as secret as the data.
+    """What a script did. Only `result` may leave, and whether it has `warnings`. The rest is secret.
 
     Attributes
     ----------

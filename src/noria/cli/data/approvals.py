@@ -89,7 +89,8 @@ def approve(
         is_known = new.script in database.script_names()
         way = "approval, besides those of the script's earlier approvals" if is_known else "script"
         print(_describe(new))
-        print(f"at most {count_of(answers, 'answer')} of {length} can leave through this {way}", flush=True)
+        print(f"at most {count_of(answers, 'answer')} of {length} can leave through this {way}")
+        print("each also carries one yes or no: whether the sandbox warned of its result", flush=True)
         confirm("Approve it?", yes)
         database.approve(new)
         print(_in_force("approved. In force", database.approvals()))

@@ -31,6 +31,10 @@ from noria.primitives.times import format_time
 from noria.primitives.types import Address
 
 EXIT_CODES: Final = {"failed": 3, "refused": 4, "expired": 5, "open": 6}
+MAY_DIFFER: Final = (
+    "this result may be wrong: on the real data, the sandbox warned that it may differ from ordinary "
+    "Python's, as after a 32-bit overflow. Ask the owner for the warning in its log"
+)
 app = typer.Typer()
 
 
@@ -96,6 +100,8 @@ def ask(
     purchase, outcome = asyncio.run(run())
     if json_output or outcome.kind == "answer":
         print(_as_json(purchase, outcome) if json_output else outcome.text, flush=True)
+    if outcome.may_differ:
+        warn(MAY_DIFFER)
     if outcome.kind != "open":
         purchase.remember("shown", outcome.kind.encode())
     if outcome.kind == "open":
@@ -139,7 +145,9 @@ def requests(
                     outcome = await buyer.look(purchase)
                 if outcome.kind != "unsent":
                     line = f"{mask_unprintable(purchase.title)}: {_describe(outcome)}"
-                    print(_as_json(purchase, outcome) if json_output else line)
+                    print(_as_json(purchase, outcome) if json_output else line, flush=True)
+                if outcome.may_differ:
+                    warn(f"{mask_unprintable(purchase.title)}: {MAY_DIFFER}")
             if refund:
                 await buyer.claim()
 
@@ -168,6 +176,7 @@ def _as_json(purchase: Purchase, outcome: Outcome) -> str:
         "price_wei": request and str(request.price),
         "deadline": request and request.deadline,
         "reason": None if is_answer else outcome.text or None,
+        "may_differ": outcome.may_differ,
     }
     # Parsing the result could round its numbers.
     return f'{json.dumps(fields)[:-1]}, "result": {outcome.text if is_answer else "null"}}}'

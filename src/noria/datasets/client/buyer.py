@@ -38,6 +38,7 @@ class Outcome:
     kind: Literal["unsent", "open", "answer", "failed", "refused", "expired"]
     request: Request | None
     text: str = ""
+    may_differ: bool = False
 
 
 class Buyer:
@@ -70,7 +71,7 @@ class Buyer:
         with suppress(BadEnvelope, ValueError, RecursionError):
             reply = open_reply(sealed, purchase.secret, self._access.genesis_root, purchase.id)
             if reply.outcome == "answer":
-                return Outcome("answer", request, _printable_json(reply.text.decode()))
+                return Outcome("answer", request, _printable_json(reply.text.decode()), reply.may_differ)
             if reply.outcome == "failed":
                 return Outcome("failed", request, "the script gave no result, and only the owner sees why")
         return Outcome("failed", request, "the owner's answer is not valid: tell the owner")

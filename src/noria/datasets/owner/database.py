@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from noria.datasets.arguments import canonical, describe_choices
 from noria.datasets.errors import DataError
+from noria.datasets.running import Outcome
 from noria.primitives.disk.databases import create_private, open_database, transaction
 from noria.primitives.hashes import blake3
 
@@ -29,10 +30,10 @@ CREATE TABLE IF NOT EXISTS grants (approval INTEGER, account BLOB, ended INTEGER
 CREATE TABLE IF NOT EXISTS runs (approval INTEGER, key BLOB, PRIMARY KEY (approval, key));
 CREATE TABLE IF NOT EXISTS failures (key BLOB PRIMARY KEY, count INTEGER);
 CREATE TABLE IF NOT EXISTS outcomes (id INTEGER PRIMARY KEY, key BLOB UNIQUE, script BLOB, arguments,
-    result BLOB, log, fuel, enclaves, cost TEXT, review, fuel_limit);
+    result BLOB, log, fuel, enclaves, cost TEXT, review, fuel_limit, may_differ);
 CREATE TABLE IF NOT EXISTS entries (request TEXT, question BLOB, asker BLOB, price TEXT, deadline, time,
     script BLOB, arguments, state, reason, outcome, enclaves, reply BLOB, "transaction" BLOB, paid TEXT, sent,
-    raw BLOB, position INTEGER, log, PRIMARY KEY (request, question));
+    raw BLOB, log, PRIMARY KEY (request, question));
 CREATE INDEX IF NOT EXISTS entries_by_state ON entries (state);
 """
 
@@ -80,6 +81,7 @@ class Stored:
     enclaves: tuple[str, ...]
     cost: int
     review: Review
+    may_differ: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +98,8 @@ class Entry:
         The sealed bytes to post, and whether an answer may have left this machine.
     paid
         The wei that the owner received.
-    raw, position, log
-        The last signed transaction, the request's index in its data set, and the text of machine failures.
+    raw, log
+        The last signed transaction, and the text of machine failures.
     """
 
     request: int
@@ -117,7 +119,6 @@ class Entry:
     paid: int = 0
     sent: bool = False
     raw: bytes = b""
-    position: int = 0
     log: str = ""
 
 
@@ -218,24 +219,15 @@ class Database:
         )
         return int(self._first("SELECT count FROM failures WHERE key = ?", key) or 0)
 
-    def store(
-        self,
-        permit: Permit,
-        result: bytes | None,
-        log: str,
-        fuel: int,
-        enclaves: Sequence[str],
-        cost: int,
-        review: bool,
-    ) -> Stored:
-        """Store a question's outcome unless it has one, and return the one that counts."""
-        run = result, log.encode(errors="replace").decode(), fuel, json.dumps(enclaves), str(cost)
-        state = "waiting" if review else "released"
+    def store(self, permit: Permit, ran: Outcome, review: bool) -> None:
+        """Store a question's outcome unless it has one."""
+        question = permit.key, permit.script_hash, json.dumps(permit.arguments)
+        run = ran.result, ran.log.encode(errors="replace").decode(), ran.fuel, json.dumps(ran.enclaves)
+        state, may_differ = "waiting" if review else "released", bool(ran.result and ran.warnings)
         self._execute(
-            "INSERT OR IGNORE INTO outcomes VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            (permit.key, permit.script_hash, json.dumps(permit.arguments), *run, state, permit.fuel),
+            "INSERT OR IGNORE INTO outcomes VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            (*question, *run, str(ran.cost), state, permit.fuel, may_differ),
         )
-        return self.outcome(permit.key) or self.store(permit, result, log, fuel, enclaves, cost, review)
 
     def outcome(self, key: bytes) -> Stored | None:
         """Return the outcome of a question that has run."""
@@ -301,7 +293,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     **dict.fromkeys(("arguments", "choices"), json.loads),
     "enclaves": lambda text: tuple(json.loads(text)),
     "accounts": lambda text: tuple(map(bytes.fromhex, text.split(","))),
-    "sent": bool,
+    **dict.fromkeys(("sent", "may_differ"), bool),
 }
 
 

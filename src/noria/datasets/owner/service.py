@@ -306,7 +306,7 @@ class Service:
         if stored.review == "waiting":
             self._waits(entry, "your review: see `noria data release`", is_busy=False)
             return None
-        return Reply("failed") if stored.result is None else Reply("answer", stored.result)
+        return Reply("failed") if stored.result is None else Reply("answer", stored.result, stored.may_differ)
 
     def _start(self, entry: Entry, permit: Permit) -> None:
         until, lacks_enclave = self._pauses.get(entry.question, (0, False))
@@ -332,9 +332,9 @@ class Service:
         if error := job.exception():
             self._fail(entry, permit, error, RETRY_SECONDS)
             return
-        ran, review = job.result(), self._folder.rules.review
+        ran = job.result()
         with transaction(self._database.connection):
-            self._database.store(permit, ran.result, ran.log, ran.fuel, ran.enclaves, ran.cost, review)
+            self._database.store(permit, ran, self._folder.rules.review)
             self._save(entry, enclaves=(*entry.enclaves, *ran.enclaves))
 
     def _fail(self, entry: Entry, permit: Permit, error: BaseException, pause: float) -> None:
