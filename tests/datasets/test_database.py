@@ -76,10 +76,10 @@ def test_the_first_outcome_stays_and_only_more_fuel_repeats_a_failure(database: 
     answer, failure = database.outcome(good.key), database.outcome(bad.key)
     assert (answer.cost, answer.review, failure.review) == (10**30, "released", "waiting")
     database.store(good, Outcome(b"8", "", 5), False)
-    database.approve(APPROVAL)
-    assert database.outcome(bad.key) == failure
-    database.approve(replace(APPROVAL, fuel=1001))
-    assert (database.outcome(good.key), database.outcome(bad.key)) == (answer, None)
+    for fuel, expected in (1000, [answer, failure]), (1001, [answer, None]):
+        database.approve(replace(APPROVAL, fuel=fuel))
+        permits = [database.admit(ANN, SCRIPT, {"age": age}) for age in (1, 40)]
+        assert [database.outcome(each.key) for each in permits] == expected
     assert database.stored(failure.id) == failure
 
 

@@ -15,12 +15,13 @@ from noria.cli.data import offer
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
 from noria.datasets.hub.views import Published, read_set
-from noria.datasets.listing import read_listing
+from noria.datasets.listing import read_listing, write_listing
 from noria.datasets.owner import private_folder
 from noria.datasets.owner.database import ANYBODY, Approval, Entry, NotAllowed
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.datasets.running import Outcome
 from noria.datasets.scripts import script_hash
+from noria.execution.spec.forks import DATA, FORKS, FORKS_AT_GENESIS
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error, noria_here
@@ -106,6 +107,28 @@ async def test_publishing_keeps_a_private_salted_copy(hospital: Hospital) -> Non
     (folder.path / "data/patients.csv").write_text("changed")
     with pytest.raises(DataError, match="has changed"):
         folder.source()
+
+
+async def test_no_command_sends_anything_before_the_fork(hospital: Hospital, tmp_path: Path) -> None:
+    forks = FORKS_AT_GENESIS[: list(FORKS).index(DATA)]
+    async with data_chain(tmp_path / "old", forks=forks) as chain, chain.server() as server:
+        root, sample = chain.access.genesis_root, {"patients.csv": b"a"}
+        paying = "--node", server.http_url, *PUBLISH[4:]
+        await hospital.refuses("the fork `data`", *PUBLISH[:4], *paying)
+        assert find_folders(None) == []
+        files = Path("patients.csv"), sample, Path("rules.toml")
+        folder = private_folder.create_folder(private_folder.parent_of(root), *files, root, OWNER.address)
+        write_listing(Path("cardio.dataset"), folder.listing())
+        for words in (
+            ("ask", "cardio.dataset", "risk.py", "min_age=40"),
+            ("requests", "--refund"),
+            ("publish", "--resume", "cardio"),
+            ("price", "cardio", "8 NOR"),
+            ("close", "cardio", "--yes"),
+            ("serve", "cardio", "--once"),
+        ):
+            await hospital.refuses("the fork `data`", *words, *paying)
+        assert await chain.access.nonce(OWNER.address) == 0
 
 
 async def test_a_folder_is_published_without_its_hidden_files(hospital: Hospital) -> None:

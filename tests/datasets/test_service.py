@@ -112,6 +112,22 @@ async def test_leak_averaging_away_a_scripts_noise(hospital):
     assert len({await hospital.sealed(each) for each in requests}) == 3
 
 
+async def test_a_revocation_holds_for_an_answer_that_no_node_has_taken(hospital, monkeypatch):
+    async def down(_):
+        raise ChainAccessError("gone")
+
+    request = await hospital.ask()
+    with monkeypatch.context() as patch:
+        patch.setattr(hospital.access, "send", down)
+        await hospital.work()
+    hospital.database.revoke(ASKER.address, None)
+    await hospital.work()
+    assert (await hospital.state(request), "withdrawn" in hospital.lines[-1]) == ("open", True)
+    hospital.approve()
+    await hospital.work()
+    assert await hospital.state(request) == "answered"
+
+
 async def test_a_revocation_during_the_run_stops_the_answer(hospital):
     request = await hospital.ask()
     await hospital.step()
@@ -367,6 +383,42 @@ async def test_failure_a_reorganisation_removes_an_answer(hospital, seconds_left
     hospital.kill()
     await hospital.work()
     assert (await hospital.sealed(request), hospital.entry(request).state) == (sealed, "answered")
+
+
+async def test_an_answer_that_a_lost_block_has_shown_is_paid_even_after_the_deadline(hospital):
+    request = await hospital.ask()
+    await hospital.step(2, mine=True)
+    hospital.chain.finality_lag = 2
+    await hospital.step()
+    await hospital.reorganise(1)
+    hospital.kill()
+    await hospital.chain.advance(DAY + 9)
+    await hospital.chain.mine(2)
+    await hospital.work()
+    assert (await hospital.state(request), hospital.entry(request).paid > 0) == ("answered", True)
+
+
+async def test_nobody_pays_for_a_failure_under_the_lower_fuel_limit_of_another_account(hospital):
+    async def script(permit):
+        return Outcome(b"7" if permit.fuel > 5 else None, "", 5)
+
+    hospital.script, replies = script, []
+    hospital.approve(accounts=(STRANGER.address,), fuel=5)
+    for asker in STRANGER, STRANGER, ASKER:
+        request = await hospital.ask(asker=asker)
+        await hospital.work()
+        replies.append((await hospital.reply(request)).outcome)
+    assert (replies, len(hospital.runs)) == (["failed", "failed", "answer"], 2)
+
+
+async def test_more_fuel_that_is_approved_during_a_run_counts(hospital):
+    async def script(permit):
+        hospital.approve(fuel=10**11)
+        return Outcome(b"7" if permit.fuel == 10**11 else None, "", 5)
+
+    hospital.script, request = script, await hospital.ask()
+    await hospital.work(5)
+    assert (await hospital.reply(request), hospital.entry(request).log) == (Reply("answer", b"7"), "")
 
 
 async def test_failure_the_researcher_is_offline_or_loses_the_key(hospital):

@@ -33,7 +33,7 @@ CREATE TABLE IF NOT EXISTS outcomes (id INTEGER PRIMARY KEY, key BLOB UNIQUE, sc
     result BLOB, log, fuel, enclaves, cost TEXT, review, fuel_limit, may_differ);
 CREATE TABLE IF NOT EXISTS entries (request TEXT, question BLOB, asker BLOB, price TEXT, deadline, time,
     script BLOB, arguments, state, reason, outcome, enclaves, reply BLOB, "transaction" BLOB, paid TEXT, sent,
-    raw BLOB, log, PRIMARY KEY (request, question));
+    raw BLOB, taken, log, PRIMARY KEY (request, question));
 CREATE INDEX IF NOT EXISTS entries_by_state ON entries (state);
 """
 
@@ -98,8 +98,8 @@ class Entry:
         The sealed bytes to post, and whether an answer may have left this machine.
     paid
         The wei that the owner received.
-    raw, log
-        The last signed transaction, and the text of machine failures.
+    raw, taken, log
+        The last signed transaction, whether a node has accepted one, and the text of machine failures.
     """
 
     request: int
@@ -119,6 +119,7 @@ class Entry:
     paid: int = 0
     sent: bool = False
     raw: bytes = b""
+    taken: bool = False
     log: str = ""
 
 
@@ -147,11 +148,6 @@ class Database:
             for account in new.accounts:
                 self._execute("INSERT INTO grants VALUES (?, ?, 0)", (number, account))
             self._execute("DELETE FROM failures WHERE substr(key, 1, 32) = ?", (new.script,))
-            # Only more fuel can change a failure. The row stays for the log.
-            self._execute(
-                "UPDATE outcomes SET key = NULL WHERE script = ? AND result IS NULL AND fuel_limit < ?",
-                (new.script, new.fuel),
-            )
 
     def revoke(self, account: bytes | None, script: bytes | None) -> int:
         """End the matching grants and return their number. None matches all."""
@@ -209,6 +205,11 @@ class Database:
                     reason = "the owner's machines could not run this: ask the owner to approve it again"
                 else:
                     self._execute("INSERT OR IGNORE INTO runs VALUES (?, ?)", run)
+                    # Only more fuel can change a failure. The row stays for the log.
+                    self._execute(
+                        "UPDATE outcomes SET key = NULL WHERE key = ? AND result IS NULL AND fuel_limit < ?",
+                        (key, each.fuel),
+                    )
                     return Permit(key, each.source, own, each.fuel, script)
         raise NotAllowed(reason)
 
@@ -293,7 +294,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     **dict.fromkeys(("arguments", "choices"), json.loads),
     "enclaves": lambda text: tuple(json.loads(text)),
     "accounts": lambda text: tuple(map(bytes.fromhex, text.split(","))),
-    **dict.fromkeys(("sent", "may_differ"), bool),
+    **dict.fromkeys(("sent", "taken", "may_differ"), bool),
 }
 
 

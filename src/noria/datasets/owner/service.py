@@ -38,7 +38,7 @@ from noria.datasets.hub.views import (
     read_request,
     read_set,
 )
-from noria.datasets.owner.database import ATTEMPTS_MAX, Database, Entry, NotAllowed, Permit
+from noria.datasets.owner.database import ATTEMPTS_MAX, Database, Entry, NotAllowed, Permit, Stored
 from noria.datasets.owner.posting import sign_post
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.datasets.running import NoEnclaveYet, Outcome, RunFailed
@@ -184,10 +184,7 @@ class Service:
         for entry in self._database.ignored(self._now + LAST_HOUR):
             if not (is_named := self._database.names(entry.asker)) and room <= 0:
                 self._is_crowded = True
-                continue
-            with suppress(NotAllowed):
-                if (stored := self._database.outcome(self._admit(entry).key)) and stored.review == "withheld":
-                    continue
+            elif self._is_allowed(entry):
                 self._save(entry, state="seen", reason="")
                 room -= not is_named
 
@@ -200,12 +197,10 @@ class Service:
             await self._access.send(raw)
         if request is not None and request.state != State.OPEN:
             await self._settle(entry, request, final)
-        elif request is None or self._now > entry.deadline:
+        elif request is None or (self._now > entry.deadline and not entry.transaction):
             block = await self._access.block(final)
             if block is not None and block.timestamp > entry.deadline:
                 self._save(entry, state="expired", raw=b"")
-            elif request is not None and entry.transaction:
-                await self._post(entry, request)
             else:
                 self._waits(entry, "its expiry", is_busy=False)
         else:
@@ -222,8 +217,7 @@ class Service:
                 entry = replace(entry, reply=reply, transaction=logs[-1].transaction if logs else b"")
             if request.state == State.ANSWERED and not entry.sent:
                 entry = replace(entry, sent=True, reason="restored from the chain")
-                with suppress(NotAllowed):
-                    self._admit(entry)  # It has used a run.
+                self._is_allowed(entry)  # This counts its run.
             entry = self._save(entry, state="answering" if entry.sent else "refusing")
         if request.closed_block > final:
             self._waits(entry, "the finality of its end")
@@ -268,17 +262,28 @@ class Service:
             self._is_busy = True
         elif is_answer and not entry.transaction and self._now > entry.deadline - LAST_HOUR:
             self._waits(entry, "a block; its answer cannot be repeated in the last hour", is_busy=False)
+        elif is_answer and not (entry.taken or entry.transaction or self._is_allowed(entry)):
+            self._waits(entry, "its expiry; you have withdrawn its answer", is_busy=False)
         else:
             state = "answering" if is_answer else "refusing"
             reason = reply.text.decode() if reply and not is_answer else entry.reason
             entry = self._save(entry, state=state, reason=reason, reply=sealed, sent=is_answer, raw=raw)
             await self._access.send(raw)
-            self._waits(entry, "a block")
+            self._waits(self._save(entry, taken=True), "a block")
 
-    def _admit(self, entry: Entry) -> Permit:
+    def _is_allowed(self, entry: Entry) -> bool:
+        with suppress(NotAllowed):
+            return bool(self._admit(entry))
+        return False
+
+    def _admit(self, entry: Entry) -> tuple[Permit, Stored | None]:
+        """Return a question's permit and any stored outcome, or raise `NotAllowed`."""
         if entry.script is None or entry.arguments is None:
             raise NotAllowed("the owner cannot read the question")
-        return self._database.admit(entry.asker, entry.script, entry.arguments)
+        permit = self._database.admit(entry.asker, entry.script, entry.arguments)
+        if (stored := self._database.outcome(permit.key)) and stored.review == "withheld":
+            raise NotAllowed("the owner has reviewed the result, and withholds it")
+        return permit, stored
 
     def _decide(self, entry: Entry) -> Reply | None:
         """Return the reply that the current rules give. Without one, start the script if it is its turn."""
@@ -289,9 +294,7 @@ class Service:
             if not is_named and len(self._crowd - {entry.request}) >= CROWD_MAX:
                 self._is_crowded = True
                 raise NotAllowed("too many requests are in progress")
-            permit = self._admit(entry)
-            if (stored := self._database.outcome(permit.key)) and stored.review == "withheld":
-                raise NotAllowed("the owner has reviewed the result, and withholds it")
+            permit, stored = self._admit(entry)
         except NotAllowed as error:
             if is_named and self._database.refusals(entry.asker, entry.time - 86400) < REFUSALS_MAX:
                 return Reply("refused", str(error).encode())
@@ -332,10 +335,10 @@ class Service:
         if error := job.exception():
             self._fail(entry, permit, error, RETRY_SECONDS)
             return
-        ran = job.result()
+        ran, state = job.result(), "seen" if entry.state == "running" else entry.state
         with transaction(self._database.connection):
             self._database.store(permit, ran, self._folder.rules.review)
-            self._save(entry, enclaves=(*entry.enclaves, *ran.enclaves))
+            self._save(entry, state=state, enclaves=(*entry.enclaves, *ran.enclaves))
 
     def _fail(self, entry: Entry, permit: Permit, error: BaseException, pause: float) -> None:
         enclaves, cost = (error.enclaves, error.cost) if isinstance(error, RunFailed) else ((), 0)
