@@ -281,11 +281,10 @@ async def test_the_fork_installs_the_market_and_keeps_the_pool(tmp_path):
     forks = (*FORKS_AT_GENESIS[: list(FORKS).index(DATA)], (DATA, GENESIS_TIME + 100))
     assert artifact("RewardPool.data").storage == artifact("RewardPool.wages").storage
     async with data_chain(tmp_path, forks=forks) as chain:
-        assert not await views.has_data_market(chain.access)
         with pytest.raises(NoDataMarket, match="the fork `data`"):
             await views.read_set(chain.access, UNKNOWN)
         await chain.advance(100)
-        assert await views.has_data_market(chain.access)
+        assert await views.read_set(chain.access, UNKNOWN) is None
         asked = await chain.ask(await chain.publish())
         result = await chain.send(OWNER, calls.answer_call(asked.id, b"answer"))
         shown = events.of_block(chain.chain.engine, result.block_hash)

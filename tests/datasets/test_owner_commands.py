@@ -13,7 +13,6 @@ import pytest
 
 from noria.cli.data import offer
 from noria.datasets.errors import DataError
-from noria.datasets.hub.calls import set_id
 from noria.datasets.hub.views import Published, read_set
 from noria.datasets.listing import read_listing, write_listing
 from noria.datasets.owner import private_folder
@@ -62,7 +61,7 @@ class Hospital:
     async def entry(self) -> Published:
         """Return the data set as a researcher finds it."""
         listing, access = read_listing(Path("cardio.dataset")), self.chain.access
-        found = await read_set(access, set_id(listing.owner, listing.data_hash, listing.key))
+        found = await read_set(access, listing.set)
         return listing.check(listing.chain, found)
 
     async def transactions(self) -> int:
@@ -211,7 +210,7 @@ async def test_enclaves_bound_the_data_and_the_fuel(
     await hospital.refuses("does not cover the gas", *PUBLISH)
     Path("rules.toml").write_text(RULES + rule)
     with monkeypatch.context() as patch:
-        patch.setattr(private_folder, "ENCLAVE_BYTES_MAX", 10)
+        patch.setattr(private_folder, "SEALED_FOLDER_BYTES_MAX", 10)
         await hospital.refuses(".csv.gz", *PUBLISH)
     await hospital.ok(*PUBLISH)
     await hospital.ok("price", "cardio", "0.05 NOR", *PUBLISH[4:])

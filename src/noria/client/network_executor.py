@@ -49,6 +49,7 @@ from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.types import Address
+from noria.work.files.source import FolderSource
 from noria.work.functions import STANDARD
 from noria.work.functions import Arguments as CallArguments
 from noria.work.ids import ProgramId
@@ -330,6 +331,10 @@ class Executor(futures.Executor):
     def program(self) -> ProgramId:
         """Program id of the Python runtime that runs the job's units. The first call may change it."""
         return self._job_thread.program.id
+
+    def use_folder(self, source: FolderSource) -> None:
+        """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
+        self._files.fix(source)
 
     def submit_archive(
         self,

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 
 from noria.client.files.snapshot import RESERVED
+from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
+from noria.datasets.hub.calls import set_id
+from noria.datasets.hub.views import Published
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.hashes import blake3
 from noria.primitives.text import as_utf8
+from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import InvalidPath, check_paths
 
-if TYPE_CHECKING:
-    from noria.datasets.hub.views import Published
-
+NAME: Final = re.compile(r"\A[a-z0-9][a-z0-9_-]{0,39}\Z")
 SAMPLE_BYTES_MAX: Final = 16 << 20
 FILE_BYTES_MAX: Final = 32 << 20
 
@@ -42,15 +45,20 @@ class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         The first price in wei. `noria data ask` pays a higher one only with the researcher's consent.
     """
 
-    name: Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9_-]{0,39}\Z")]
+    name: Annotated[str, msgspec.Meta(pattern=NAME.pattern)]
     chain: _Hash
     owner: Annotated[bytes, msgspec.Meta(min_length=20, max_length=20)]
     data_hash: _Hash
     key: _Hash
-    result_bytes: Annotated[int, msgspec.Meta(ge=1, le=64 << 10)]
+    result_bytes: Annotated[int, msgspec.Meta(ge=1, le=RESULT_BYTES_MAX)]
     sample: Annotated[dict[str, bytes], msgspec.Meta(min_length=1, max_length=FILES_MAX)]
     price: Annotated[int, msgspec.Meta(ge=0)] = 0
     format: Literal[1] = 1
+
+    @property
+    def set(self) -> Hash32:
+        """The data set's id."""
+        return set_id(Address(self.owner), self.data_hash, self.key)
 
     @property
     def note(self) -> str:

@@ -23,7 +23,6 @@ from noria.datasets.errors import DataError
 from noria.datasets.scripts import BadScript
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import JobError
-from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3
 from noria.primitives.json_limits import is_deep
 from noria.primitives.types import Hash32
@@ -181,12 +180,11 @@ def _run_in_enclaves(
     problem = None
     try:
         with executor:
-            executor._files.fix(source)
+            executor.use_folder(source)
             outcome = executor.submit_archive("main", archive, conclude).result()
     except Exception as error:
         problem = error
-    custody, cost = executor._job_thread.custody, int(executor.stats().spent)
-    holders = tuple(map(checksum_address, custody.holders if custody else ()))
+    holders, cost = executor.job.key_holders, int(executor.stats().spent)
     if problem is None:
         return replace(outcome, enclaves=holders, cost=cost)
     kind = NoEnclaveYet if isinstance(problem, JobError) and not holders else RunFailed

@@ -1,6 +1,7 @@
 """Text from outside: files as editors save them, and another party's words on a terminal or in a log."""
 
 import codecs
+import json
 from contextlib import suppress
 
 
@@ -19,3 +20,8 @@ def as_utf8(data: bytes) -> bytes:
 def mask_unprintable(text: str) -> str:
     """Replace each character that cannot be printed, including line breaks, with a question mark."""
     return "".join(character if character.isprintable() else "?" for character in text)
+
+
+def printable_json(text: str) -> str:
+    """Return valid JSON with the same value and digits, and only characters that can be printed."""
+    return "".join(c if c.isprintable() else " " if c in "\t\r\n" else json.dumps(c)[1:-1] for c in text)

@@ -20,7 +20,7 @@ from noria.datasets.arguments import describe_arguments, parse_arguments
 from noria.datasets.client.buyer import Buyer, Outcome
 from noria.datasets.client.purchases import Purchase, Purchases
 from noria.datasets.errors import DataError
-from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN, set_id
+from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN
 from noria.datasets.hub.views import State, read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
@@ -28,7 +28,6 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.text import mask_unprintable
 from noria.primitives.times import format_time
-from noria.primitives.types import Address
 
 EXIT_CODES: Final = {"failed": 3, "refused": 4, "expired": 5, "open": 6}
 MAY_DIFFER: Final = (
@@ -78,7 +77,7 @@ def ask(
 
     async def run() -> tuple[Purchase, Outcome]:
         async with connected(node, pays=True) as access:
-            published = await read_set(access, set_id(Address(listing.owner), listing.data_hash, listing.key))
+            published = await read_set(access, listing.set)
             question = (listing.check(access.genesis_root, published), script_hash(code), arguments)
             purchases, buyer = Purchases(access.genesis_root, key.address), Buyer(access, key, note)
             number = purchases.last(*question) or 1

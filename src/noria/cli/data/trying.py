@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import tempfile
 from pathlib import Path
 from typing import Annotated, Final
@@ -20,12 +19,12 @@ from noria.cli.shared.quantities import parse_fuel
 from noria.client.providers.local_network import NoNode
 from noria.datasets.arguments import parse_arguments
 from noria.datasets.errors import NoDataMarket
-from noria.datasets.hub.calls import set_id
 from noria.datasets.hub.views import read_set
 from noria.datasets.listing import Listing, read_listing
 from noria.datasets.running import read_folder, run_script
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
-from noria.primitives.types import FUEL_MAX, Address
+from noria.primitives.text import printable_json
+from noria.primitives.types import FUEL_MAX
 
 EXAMPLES: Final = examples("noria data try cardio.dataset risk.py min_age=40")
 CHAIN_SECONDS: Final = 10.0
@@ -60,8 +59,7 @@ def try_script(
             f"{script} failed on the sample ({', '.join(sorted(listing.sample)[:3])}). On the data, you "
             "would pay for a failure and not learn its cause: correct the script"
         )
-    # JSON leaves some control characters of the owner's sample unescaped.
-    print("".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in outcome.result.decode()))
+    print(printable_json(outcome.result.decode()))
     size = f"{len(outcome.result):,} of {listing.result_bytes:,} bytes"
     note(f"{size}, {outcome.fuel:,} fuel; the script's hash is 0x{script_hash(source).hex()}")
 
@@ -72,8 +70,7 @@ async def _compare(listing: Listing, node: str | None) -> bool:
         async with asyncio.timeout(CHAIN_SECONDS), requester_access(node) as access:
             if access.genesis_root != listing.chain:
                 return False
-            id = set_id(Address(listing.owner), listing.data_hash, listing.key)
-            listing.check(access.genesis_root, await read_set(access, id))
+            listing.check(access.genesis_root, await read_set(access, listing.set))
     except (NoNode, ChainAccessError, NoDataMarket, TimeoutError):
         return False
     return True

@@ -41,6 +41,12 @@ class JobHandle:
         """The calls whose returned results are void. The list is complete once the executor has shut down."""
         return self._corrections.in_order()
 
+    @property
+    def key_holders(self) -> tuple[str, ...]:
+        """The addresses of the miners whose enclaves may have a confidential job's key."""
+        custody = self._job_thread.custody
+        return tuple(map(checksum_address, custody.holders if custody else ()))
+
     def wait(self, timeout: float | None = None) -> bool:
         """Wait for all submitted calls and pending corrections; return False after `timeout` seconds."""
         begin = time.monotonic()

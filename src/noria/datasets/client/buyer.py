@@ -21,7 +21,7 @@ from noria.execution.system_contracts import DATA_MARKET
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
-from noria.primitives.text import mask_unprintable
+from noria.primitives.text import mask_unprintable, printable_json
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
@@ -71,7 +71,8 @@ class Buyer:
         with suppress(BadEnvelope, ValueError, RecursionError):
             reply = open_reply(sealed, purchase.secret, self._access.genesis_root, purchase.id)
             if reply.outcome == "answer":
-                return Outcome("answer", request, _printable_json(reply.text.decode()), reply.may_differ)
+                json.loads(text := reply.text.decode(), parse_int=str, parse_constant=int)  # Refuses NaN.
+                return Outcome("answer", request, printable_json(text), reply.may_differ)
             if reply.outcome == "failed":
                 return Outcome("failed", request, "the script gave no result, and only the owner sees why")
         return Outcome("failed", request, "the owner's answer is not valid: tell the owner")
@@ -166,11 +167,3 @@ class Buyer:
             f"request {request.number} waits: {cause}. Without an answer, you get your money back after "
             f"{format_time(request.deadline)}. You can press Ctrl-C, and repeat the command later."
         )
-
-
-def _printable_json(text: str) -> str:
-    """Escape what could steer a terminal, and keep each digit. Raise `ValueError` unless the text is JSON."""
-    json.loads(text, parse_int=str, parse_constant=int)  # `int` refuses NaN and Infinity.
-    return "".join(
-        each if each.isprintable() else " " if each in "\t\r\n" else json.dumps(each)[1:-1] for each in text
-    )

@@ -70,11 +70,6 @@ class Request:
     answer_hash: Hash32
 
 
-async def has_data_market(access: ChainAccess) -> bool:
-    """Return whether the fork ``data`` is active."""
-    return bool(await access.call(DataMarket.address, DataMarket.encode("FEE_BASIS_POINTS")))
-
-
 async def read_fee(access: ChainAccess, price: int) -> Wei:
     """Return the part of a price that the owner does not get."""
     return Wei(price * await _read(access, "FEE_BASIS_POINTS") // 10_000)

@@ -8,7 +8,6 @@ import shutil
 import sqlite3
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final
 
 from platformdirs import user_data_path
 
@@ -16,17 +15,17 @@ from noria.client.disputes.consent import is_local_network
 from noria.datasets.envelopes import new_key, public_key
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
-from noria.datasets.listing import Listing
+from noria.datasets.listing import NAME, Listing
 from noria.datasets.owner.database import Database
-from noria.datasets.owner.rules import NAME, Rules, read_rules
+from noria.datasets.owner.rules import Rules, read_rules
 from noria.datasets.running import data_hash, read_folder
 from noria.datasets.sample import list_files
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import PRIVATE, atomic_file, sync_folder
 from noria.primitives.types import Address, Hash32
 from noria.work.files.source import FolderSource
+from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
 
-ENCLAVE_BYTES_MAX: Final = 60 << 20
 _SECRETS, _RULES = "secrets.json", "rules.toml"
 
 
@@ -116,10 +115,10 @@ def create_folder(
         If the data is too large, or another data set has the name.
     """
     (rules, text), files = read_rules(rules_file), list_files(data)
-    if rules.enclave and sum(file.stat().st_size for file in files.values()) > ENCLAVE_BYTES_MAX:
+    if rules.enclave and sum(file.stat().st_size for file in files.values()) > SEALED_FOLDER_BYTES_MAX:
         raise DataError(
-            f"{data} is larger than the {ENCLAVE_BYTES_MAX >> 20} MiB that an enclave takes: pack the data "
-            "and the sample as .csv.gz, which pandas reads, or remove [enclave] to use your own sandbox"
+            f"{data} is larger than the {SEALED_FOLDER_BYTES_MAX >> 20} MiB that an enclave takes: pack the "
+            "data and the sample as .csv.gz, which pandas reads, or remove [enclave] to use your own sandbox"
         )
     if parent.resolve().is_relative_to(data.resolve()):
         raise DataError(

@@ -7,15 +7,13 @@ import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Final
 
 from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
+from noria.datasets.listing import NAME
 from noria.market.enclaves.rule import FILE_BYTES_MAX, EnclaveRule
 from noria.primitives.amounts import parse_amount
 from noria.primitives.text import as_utf8
-
-NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from noria.oracle.hub.events import Answered, Asked, decode_event
 from noria.oracle.hub.views import read_credit, read_price, read_request
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.amounts import exact_amount
+from noria.primitives.text import printable_json
 
 EXPIRY_GRACE_BLOCKS: Final = 5
 """Blocks in which a reporter usually ends an expired request."""
@@ -75,8 +76,7 @@ async def await_answer(account: OracleAccount, sent: TransactionResult, timeout_
 
 def quote(text: bytes) -> str:
     """Put another party's text in quotes, with escapes for everything that is not printable."""
-    quoted = json.dumps(text.decode(errors="replace"), ensure_ascii=False)
-    return "".join(each if each.isprintable() else json.dumps(each)[1:-1] for each in quoted)
+    return printable_json(json.dumps(text.decode(errors="replace"), ensure_ascii=False))
 
 
 def show_answer(source: SourceDocument, answer: Answered) -> str:
