@@ -19,6 +19,9 @@ TYPED = {
     "2020-01-01": "2020-01-01",
     " São Paulo": "São Paulo",
     '"a,b"': "a,b",
+    '"None"': "None",
+    "none": "none",
+    "'s-Gravenhage": "'s-Gravenhage",
     '[1,"]"]': [1, "]"],
 }
 
@@ -35,6 +38,13 @@ def test_a_printed_argument_can_be_typed_again(value: object) -> None:
     text = describe_arguments({"x": value})
     assert canonical(parse_arguments([text])) == canonical({"x": value})
     assert canonical(parse_choices([text])) == canonical({"x": [value]})
+
+
+@pytest.mark.parametrize("text", ["False", "TRUE", " None", "NULL", "'f'", "“f”", "['a','b']", "{a:1}"])
+def test_a_value_of_another_language_does_not_pass_for_text(text: str) -> None:
+    for parse in (parse_arguments, parse_choices):
+        with pytest.raises(DataError, match="is no JSON"):
+            parse([f"smoker={text}"])
 
 
 @pytest.mark.parametrize("texts", [["40"], ["a b=1"], ["a=1", "a=2"], ["a="], ["a=1,,2"], ["a=[1,2"]])

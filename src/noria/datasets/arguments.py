@@ -1,6 +1,7 @@
 """A script's arguments as people type them. `try`, `approve` and `ask` read a value in the same way.
 
 A value is JSON if it is valid JSON, and otherwise text. ``40``, ``40.0`` and ``"40"`` are three values.
+Text that looks like a value of Python, R or a spreadsheet is refused: a script would take "False" for true.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from noria.datasets.errors import DataError
 from noria.primitives.json_limits import is_deep
 
 _PARTS: Final = re.compile(r'"(?:[^"\\]|\\.)*"|.', re.DOTALL)
+_MISTAKABLE: Final = re.compile(r"(?i:true|false)|None|NULL|'.*'|[“„‘].*|\[.*\]|\{.*\}", re.DOTALL)
 
 
 def canonical(value: object) -> str:
@@ -72,4 +74,9 @@ def _value(text: str) -> Any:
         if not is_deep(text):
             canonical(value := json.loads(text))  # Python also reads NaN and 1e999, which stay text.
             return value
-    return text.strip()
+    if _MISTAKABLE.fullmatch(text := text.strip()):
+        raise DataError(
+            f"the value {text!a:.60} is no JSON: write true, false, null or a list like '[1,\"a\"]'. "
+            "For text, keep straight double quotes from the shell, as in 'drug=\"None\"'"
+        )
+    return text
