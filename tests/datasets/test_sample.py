@@ -101,6 +101,18 @@ def test_a_record_that_a_spreadsheet_has_rewritten_gets_a_warning(check):
     assert check(data, "name,born,weight,ill\nEve,3/4/1985,70,TRUE\n")[1] == []
 
 
+def test_a_doubt_about_a_header_does_not_displace_that_about_a_record(tmp_path):
+    files = {"data/a.csv": REAL, "data/b.txt": HEADER, "sample/a.csv": HEADER + "ZOË MÜLLER,41,70.50\n"}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert "resembles line 2 of" in check_sample(tmp_path / "data", tmp_path / "sample")[1][0]
+
+
+def test_a_sample_that_is_much_larger_than_its_data_may_be_the_data(check):
+    assert "if you swapped them" in check(INVENTED, REAL + "Bob,1,2\n" * 9)[1][0]
+
+
 @pytest.mark.parametrize("suffix", [".xls", ".json", ".png"])
 def test_other_formats_get_a_warning_unless_they_are_copies(check, suffix):
     data = {".xls": (FILES / "ward.xls").read_bytes(), ".json": b'{\n"a": 1\n}', ".png": bytes(range(256))}[

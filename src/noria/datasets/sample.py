@@ -81,12 +81,16 @@ def check_sample(data: Path, sample: Path) -> tuple[dict[str, bytes], list[str]]
         raise BadSample(f"the sandbox has no reader for {sheet}: save it as .xlsx, and the sample too")
     if data.is_dir() != sample.is_dir():
         raise BadSample(f"{data} is a {'folder' if data.is_dir() else 'file'}: give such a sample too")
-    if sum(path.stat().st_size for path in given.values()) > SAMPLE_BYTES_MAX:
+    if (size := sum(path.stat().st_size for path in given.values())) > SAMPLE_BYTES_MAX:
         raise BadSample(f"{sample} is larger than {SAMPLE_BYTES_MAX >> 20} MiB: keep fewer records")
     names = given if data.is_dir() else real
     fakes = {name: _File(name, path) for name, path in zip(names, given.values(), strict=True)}
     _refuse_shared(list(real.values()), list(fakes.values()))
     notes = [file.note for file in chain(fakes.values(), real.values()) if file.note]
+    if size > 2 * sum(file.path.stat().st_size for file in real.values()):
+        notes.insert(
+            0, f"the public sample {sample} is larger than {data}: if you swapped them, share nothing"
+        )
     for name in fakes.keys() & real.keys():
         notes += _compare_forms(real[name], fakes[name])
     if others := sorted(fakes.keys() ^ real.keys()):
@@ -233,16 +237,16 @@ def _refuse_shared(real: list[_File], fakes: list[_File]) -> None:
         for number, line, is_header in file.records():
             if line not in known:
                 if found := similar.get(_loose(line)):
-                    found[
-                        0
-                    ].note = f"line {found[1]} of {found[0].path} resembles line {number} of {file.path}"
+                    fake, place, _ = found
+                    where = f"line {place} of {fake.path} resembles line {number} of {file.path}"
+                    fake.note = f"{where}: share the sample only if its records are invented"
                 continue
             fake, place, is_sample_header = known[line]
             where = f"line {place} of {fake.path} is line {number} of {file.path}"
             if not (is_header and is_sample_header):
                 raise BadSample(f"{where}, and everybody can read the sample: write an invented record there")
             if number > 1 or re.search(r"(^|,)-?\d+(,|$)", line) or not _TABLE.search(file.name):
-                fake.note = f"{where}: make sure that it is a header, and no record"
+                fake.note = fake.note or f"{where}: make sure that it is a header, and no record"
         if file.path.stat().st_size in sizes and (copy := copies.get(sha256_of(file.path))):
             raise BadSample(f"{copy} is a copy of {file.path}: give a sample of invented records")
 
