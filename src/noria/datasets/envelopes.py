@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import secrets
 from dataclasses import dataclass
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeAlias
 
 from noria import _core
 from noria.datasets.errors import BadEnvelope
@@ -22,7 +22,13 @@ REASON_BYTES_MAX: Final = 256
 
 _QUESTION: Final = b"noria data question 1"
 _REPLY: Final = b"noria data reply 1"
-_KINDS: Final = (("answer", False), ("failed", False), ("refused", False), ("answer", True))
+_Outcome: TypeAlias = Literal["answer", "failed", "refused"]
+_KINDS: Final[tuple[tuple[_Outcome, bool], ...]] = (
+    ("answer", False),
+    ("failed", False),
+    ("refused", False),
+    ("answer", True),
+)
 """The outcome and the flag, by a reply's first byte."""
 
 
@@ -42,7 +48,7 @@ class Reply:
     `may_differ` marks a result of which the sandbox has warned. The warning's words can hold a record.
     """
 
-    outcome: Literal["answer", "failed", "refused"]
+    outcome: _Outcome
     text: bytes = b""
     may_differ: bool = False
 

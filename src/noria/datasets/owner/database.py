@@ -17,6 +17,7 @@ from noria.datasets.errors import DataError
 from noria.datasets.running import Outcome
 from noria.primitives.disk.databases import create_private, open_database, transaction
 from noria.primitives.hashes import blake3
+from noria.primitives.types import Address
 
 ANYBODY: Final = b""
 ATTEMPTS_MAX: Final = 3
@@ -104,7 +105,7 @@ class Entry:
 
     request: int
     question: bytes
-    asker: bytes
+    asker: Address
     price: int
     deadline: int
     time: int
