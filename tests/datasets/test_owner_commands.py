@@ -280,7 +280,7 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
     with closing(hospital.folder.database()) as database:
         permit = database.admit(ASKER.address, script, {"min_age": 40})
         result = json.dumps(hostile, ensure_ascii=False).encode()
-        database.store(permit, Outcome(result, f"KeyError: {MARK}\x1b[2J", 5, (MARK,), (BOB,)), True)
+        database.store(permit, Outcome(result, f"KeyError: {MARK}\x1b[2J", 5, (MARK,), (BOB,), NOR), True)
         stored = database.outcome(permit.key)
         entry = Entry(
             1, b"a", ASKER.address, 5 * NOR, 9, 0, script, permit.arguments, "review", "", stored.id
@@ -299,11 +299,13 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
         assert await hospital.ok("release", "cardio") == "No result awaits review.\n"
         await hospital.ok("release", "cardio", "1")
         assert database.stored(stored.id).review == "released"
-        database.save(replace(entry, state="answered", sent=True, paid=4 * NOR))
+        database.save(replace(entry, state="answered", sent=True, paid=4 * NOR, enclaves=(BOB,)))
     assert "already left" in (await hospital.run("release", "cardio", "1", "--withhold")).stderr
     full = await hospital.ok("log", "cardio", "1", "--tracebacks")
     for fact in ANN, "risk.py", "min_age=40", f"enclaves of {BOB}", "4 NOR to you", f"KeyError: {MARK}":
         assert fact in full
+    assert "cost   1 NOR to miners" in full
+    assert "to miners" not in log, "a stored result costs nothing again"
     as_json = await hospital.ok("log", "cardio", "--json")
     assert [row["left"] for row in json.loads(as_json)["requests"]] == [json.dumps(hostile), None]
     text = (waiting + log + full + as_json).replace("\n", "")

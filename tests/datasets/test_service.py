@@ -135,6 +135,7 @@ async def test_a_revocation_during_the_run_stops_the_answer(hospital):
     await hospital.work()
     assert (len(hospital.runs), await hospital.state(request)) == (1, "refused")
     assert not hospital.entry(request).sent
+    assert hospital.database.stored(hospital.entry(request).outcome), "the log must show the run"
 
 
 async def test_a_revocation_just_before_the_sending_stops_the_answer(hospital, monkeypatch):

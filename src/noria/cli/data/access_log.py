@@ -114,6 +114,7 @@ def _show(
             "may_differ": bool(stored and stored.may_differ),
             "price_wei": str(entry.price),
             "paid_wei": str(entry.paid),
+            "miners_wei": str(stored.cost if stored and entry.enclaves else 0),
             "transaction": entry.transaction or None,
         }
         if results:
@@ -128,6 +129,7 @@ def _text(row: dict[str, Any]) -> str:
     lines = [f"request {row['request']}, {row['time']}, from {row['account']}: {row['state']}"]
     script = row["script"] and f"{row['script_name'] or 'an unknown script'} ({row['script'].hex()[:8]})"
     place = "in your sandbox" if row["fuel"] is not None else None
+    cost = int(row["miners_wei"])
     facts = [
         ("asked", script and f"{script} {describe_arguments(row['arguments'] or {})}"),
         ("reason", row["reason"]),
@@ -137,6 +139,7 @@ def _text(row: dict[str, Any]) -> str:
         ("review", row.get("review")),
         ("left", row["left"] or "nothing"),
         ("paid", f"{exact_amount(int(row['paid_wei']))} to you, of {exact_amount(int(row['price_wei']))}"),
+        ("cost", cost and f"{exact_amount(cost)} to miners"),
         *(("log", line) for line in row.get("log", "").splitlines()),
     ]
     return "\n".join(

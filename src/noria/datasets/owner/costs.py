@@ -12,8 +12,8 @@ from noria.datasets.owner.rules import Rules
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.types import FUEL_MAX
 
-JOB_GAS: Final = 1_500_000
-"""An allowance for the transactions that open and close a confidential job."""
+JOB_GAS: Final = 600_000
+"""A job takes up to 265,000 to open and close, and 54,000 for each raise of a cap. Long runs needed two."""
 
 
 async def covered_fuel(access: ChainAccess, rules: Rules, price: int) -> int:

@@ -338,7 +338,9 @@ class Service:
         ran, state = job.result(), "seen" if entry.state == "running" else entry.state
         with transaction(self._database.connection):
             self._database.store(permit, ran, self._folder.rules.review)
-            self._save(entry, state=state, enclaves=(*entry.enclaves, *ran.enclaves))
+            stored = self._database.outcome(permit.key)  # The log shows the run also after a revocation.
+            enclaves = (*entry.enclaves, *ran.enclaves)
+            self._save(entry, state=state, outcome=stored and stored.id, enclaves=enclaves)
 
     def _fail(self, entry: Entry, permit: Permit, error: BaseException, pause: float) -> None:
         enclaves, cost = (error.enclaves, error.cost) if isinstance(error, RunFailed) else ((), 0)
