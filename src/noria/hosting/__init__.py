@@ -1,0 +1,1 @@
+"""Web applications that stay up on the miners (docs/guide/hosting.md)."""
