@@ -1,1 +1,1 @@
-"""Web applications that stay up on the miners (docs/guide/hosting.md)."""
+"""Hosting: three miners keep a web application running while its owner is offline."""

@@ -1,0 +1,1 @@
+"""The owner's side: packs, deploys and manages an application."""
