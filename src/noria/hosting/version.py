@@ -1,0 +1,99 @@
+"""What a version of an application holds, and the owner's order to serve it.
+
+A version is a folder with a random salt::
+
+    noria/settings.json   `Settings`
+    noria/adapter/        the guest's source, for Python
+    noria/program.wasm    the module, for WASI
+    packages/             the installed requirements, for Python
+    app/                  the owner's files. A static site publishes these and no others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final, Literal, TypeAlias
+
+import msgspec
+
+from noria.primitives import rlp
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import InvalidKey, PrivateKey, recover_address
+from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import Folder, FolderId
+from noria.work.ids import BlobId
+
+Kind: TypeAlias = Literal["python", "wasi", "static"]
+Read: TypeAlias = Callable[[BlobId], bytes]
+
+SETTINGS: Final = "noria/settings.json"
+ADAPTER: Final = "noria/adapter/"
+PROGRAM: Final = "noria/program.wasm"
+PACKAGES: Final = "packages/"
+FILES: Final = "app/"
+
+CHUNK_BYTES: Final = 64 << 10
+VERSION_BYTES_MAX: Final = 256 << 20
+SETTINGS_BYTES_MAX: Final = 64 << 10
+
+START: Final = "exec(compile(open('/noria/adapter/boot.py', 'rb').read(), '/noria/adapter/boot.py', 'exec'))"
+"""The code of a Python application's start-up. It returns, or exits with an error."""
+SERVE: Final = "import noria_adapter.main\nnoria_adapter.main.serve()"
+"""The code that answers one request in the start-up's image. It ends with `os._exit`."""
+
+
+class InvalidVersion(ValueError):
+    """A folder is not a version of an application."""
+
+
+class Settings(msgspec.Struct, frozen=True):
+    """How a version runs. `entry` is ``module``, ``module:name`` or ``module:factory()``, for Python."""
+
+    kind: Kind
+    entry: str = ""
+    variables: dict[str, str] = {}
+
+    @classmethod
+    def of(cls, version: Folder, read: Read) -> Settings:
+        """Read the settings of an untrusted version, or raise `InvalidVersion`."""
+        try:
+            return msgspec.json.decode(read_file(version, SETTINGS, read, SETTINGS_BYTES_MAX), type=cls)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise InvalidVersion(f"{SETTINGS} is malformed: {error}") from None
+
+
+def read_file(version: Folder, path: str, read: Read, bytes_max: int = VERSION_BYTES_MAX) -> bytes:
+    """Return a file of a version, or raise `InvalidVersion` if it is missing or too large."""
+    entry = next((entry for entry in version.entries if entry.path == path), None)
+    if entry is None or entry.size > bytes_max:
+        raise InvalidVersion(f"the version lacks a file {path} of at most {bytes_max:,} bytes")
+    return b"".join(map(read, entry.chunks))
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """The owner's order to serve the version `root`. Hosts obey only a higher `number` than the last.
+
+    The methods' `scope` names the chain and the lease, so that an order counts nowhere else.
+    """
+
+    number: int
+    root: FolderId
+    signature: bytes = b""
+
+    def signed(self, scope: bytes, owner: PrivateKey) -> Update:
+        """Return this order with the owner's signature."""
+        return replace(self, signature=owner.sign(self._digest(scope)))
+
+    def is_from(self, scope: bytes, owner: Address) -> bool:
+        """Return whether `owner` has signed this untrusted order."""
+        try:
+            return self.number > 0 and recover_address(self._digest(scope), self.signature) == owner
+        except InvalidKey:
+            return False
+
+    def _digest(self, scope: bytes) -> Hash32:
+        return blake3(
+            b"noria/app-update/1" + rlp.encode([scope, rlp.integer_to_bytes(self.number), self.root])
+        )
