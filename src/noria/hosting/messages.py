@@ -1,0 +1,193 @@
+"""The protocol ``/noria/<chain>/app/1``: what gateways, owners and hosts ask of a host, in MessagePack.
+
+A request is a `Call`. The docstring of its body names the answer, and says who may ask. A host that does not
+act raises `noria.network.errors.Refusal`. The schema bounds every number and length.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from noria.network.config import MEBIBYTE, ProtocolSpec
+from noria.primitives.hashes import blake3, keccak256
+from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import MANIFEST_BYTES_MAX
+from noria.work.ids import BlobId
+
+REQUEST_BYTES_MAX: Final = 2 * MEBIBYTE + (32 << 10)
+"""A visitor's HTTP request, with its headers."""
+RESPONSE_BYTES_MAX: Final = 16 * MEBIBYTE
+CHUNKS_MAX: Final = 64
+"""Most chunks in one message."""
+CHUNKS_BYTES_MAX: Final = MANIFEST_BYTES_MAX
+"""Most bytes of chunks in one message."""
+ENVELOPE_BYTES_MAX: Final = 64 << 10
+CALL_SECONDS: Final = 120.0
+
+_T = TypeVar("_T")
+_Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]
+_Id: TypeAlias = Annotated[BlobId, Meta(min_length=32, max_length=32)]
+_Ids: TypeAlias = Annotated[tuple[_Id, ...], Meta(max_length=CHUNKS_MAX)]
+_Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+_Signature: TypeAlias = Annotated[bytes, Meta(max_length=65)]
+_Small: TypeAlias = Annotated[bytes, Meta(max_length=4096)]
+_Text: TypeAlias = Annotated[str, Meta(max_length=4096)]
+
+
+class MalformedAppMessage(ValueError):
+    """The bytes are not a message of the hosting protocol."""
+
+
+class _Message(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag=True, array_like=True):
+    pass
+
+
+class Visit(_Message, frozen=True):
+    """Anybody: run a visitor's HTTP request at a Unix time. The answer is a `Response`.
+
+    ``floor`` is the term and counter of the newest head that the gateway has seen. With ``at``, the hash of a
+    head of the last minute, the host repeats a read there and never writes.
+    """
+
+    request: Annotated[bytes, Meta(max_length=REQUEST_BYTES_MAX)]
+    time: _Number
+    nonce: Annotated[bytes, Meta(min_length=16, max_length=16)]
+    floor: tuple[_Number, _Number] = (0, 0)
+    at: _Hash | None = None
+
+
+class Response(_Message, frozen=True):
+    """An application's HTTP response, and the encoded confirmed head that it belongs to.
+
+    A read has the host's ``signature`` of `read_digest`. A write has none: its head covers the response. If
+    ``status`` is not 0, the host answers in the application's place, with a reason as the unsigned ``data``.
+    ``is_stale`` says that no head has been confirmed lately.
+    """
+
+    data: Annotated[bytes, Meta(max_length=RESPONSE_BYTES_MAX)]
+    confirmed: _Small = b""
+    signature: _Signature = b""
+    status: Annotated[int, Meta(ge=0, le=599)] = 0
+    is_stale: bool = False
+
+
+class Report(_Message, frozen=True):
+    """Anybody: a member has signed this response hash for a read at ``visit.at``. The answer is empty."""
+
+    visit: Visit
+    response: _Hash
+    signature: _Signature
+
+
+class GetChunks(_Message, frozen=True):
+    """The owner or a seated host, or anybody for a static site's version. The answer is `Chunks`.
+
+    A manifest is the chunk with its folder's id.
+    """
+
+    ids: _Ids
+
+
+class Chunks(_Message, frozen=True):
+    """The first of the chunks asked for, as many as fit. As a call, the owner uploads offered chunks."""
+
+    chunks: Annotated[tuple[bytes, ...], Meta(max_length=CHUNKS_MAX)]
+
+
+class Offer(_Message, frozen=True):
+    """The owner: keep a version or a backup's state for an hour. The answer is `Missing`."""
+
+    manifest: Annotated[bytes, Meta(max_length=MANIFEST_BYTES_MAX)]
+
+
+class Missing(_Message, frozen=True):
+    """The chunks of an offered folder that the host lacks."""
+
+    ids: tuple[_Id, ...]
+
+
+class Install(_Message, frozen=True):
+    """The owner: apply an encoded signed update, whose folders are uploaded. The answer is a `Response`."""
+
+    update: _Small
+
+
+class GetLogs(_Message, frozen=True):
+    """The owner or a seated host: the entries after a number, or with 0 the last. The answer is `Logs`."""
+
+    after: _Number = 0
+
+
+class Logs(_Message, frozen=True):
+    """Entries of one host's log, oldest first: a rising number, the Unix time and the untrusted text."""
+
+    entries: tuple[tuple[_Number, _Number, bytes], ...]
+
+
+class GetStatus(_Message, frozen=True):
+    """Anybody. The answer is `Status`."""
+
+
+class Status(_Message, frozen=True):
+    """What a host knows of an application.
+
+    ``confirmed`` is its newest confirmed head, or empty. ``versions`` are the encoded signed updates of the
+    versions that it keeps, newest first. ``fuel`` is its use so far, and ``problem`` its last failure.
+    """
+
+    confirmed: _Small
+    members: Annotated[tuple[Address, ...], Meta(max_length=3)]
+    versions: Annotated[tuple[_Small, ...], Meta(max_length=8)]
+    state_bytes: _Number
+    fuel: _Number
+    problem: _Text = ""
+
+
+class Replicate(_Message, frozen=True):
+    """A seated host: messages of the replication rules. The answer is empty."""
+
+    data: bytes
+
+
+Body: TypeAlias = Visit | Report | GetChunks | Chunks | Offer | Install | GetLogs | GetStatus | Replicate
+
+
+class Call(_Message, frozen=True):
+    """A request about an application. An owner or a host adds its signature of `caller_digest`."""
+
+    name: Annotated[str, Meta(max_length=40)]
+    body: Body
+    caller: _Signature = b""
+
+
+def app_protocol(genesis_root: Hash32) -> ProtocolSpec:
+    """Return the protocol of a chain's hosts."""
+    limits = CHUNKS_BYTES_MAX + ENVELOPE_BYTES_MAX, RESPONSE_BYTES_MAX + ENVELOPE_BYTES_MAX
+    return ProtocolSpec(f"/noria/{genesis_root.hex()[:16]}/app/1", *limits, CALL_SECONDS)
+
+
+def caller_digest(genesis_root: Hash32, peer: str) -> Hash32:
+    """Return what an account signs to let its own peer ID call hosts in its name."""
+    return keccak256(b"noria/app/caller/1" + genesis_root + peer.encode())
+
+
+def read_digest(head: Hash32, visit: Visit, response: Hash32) -> Hash32:
+    """Return what a member signs for a read, from the head's hash and the BLAKE3 hash of the response."""
+    asked = blake3(visit.request) + visit.time.to_bytes(8) + visit.nonce
+    return keccak256(b"noria/app/read/1" + head + asked + response)
+
+
+def encode(message: object) -> bytes:
+    """Serialise a call or an answer."""
+    return msgspec.msgpack.encode(message)
+
+
+def decode(data: bytes, kind: type[_T]) -> _T:
+    """Decode a peer's call or answer, or raise `MalformedAppMessage`."""
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise MalformedAppMessage(f"invalid message: {error}"[:200]) from None
