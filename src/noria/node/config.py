@@ -124,6 +124,8 @@ class NodeConfig:
         Absolute paths of further folders that calls may read, and of further Python interpreters.
     native_storage_mb
         Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
+    hosting, hosting_apps
+        Whether the miner hosts web applications, and how many at most. The node enrols it on chain.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -189,6 +191,8 @@ class NodeConfig:
     native_paths: tuple[str, ...] = ()
     native_pythons: tuple[str, ...] = ()
     native_storage_mb: int | None = None
+    hosting: bool = False
+    hosting_apps: int = 16
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -231,8 +235,9 @@ class NodeConfig:
         for name in ("miner_address", "password_file", "miner_account_keystore", "fee_recipient"):
             if self.miner_keystore is None and getattr(self, name) is not None:
                 raise InvalidSetting(name, "applies only to a miner, but miner_keystore is missing")
-        if self.enclave and not self.takes_jobs:
-            raise InvalidSetting("enclave", "needs a miner with miner_account_keystore and mine_jobs")
+        for name in ("enclave", "hosting"):
+            if getattr(self, name) and not self.takes_jobs:
+                raise InvalidSetting(name, "needs a miner with miner_account_keystore and mine_jobs")
         check_pccs(self.pccs)
         _within("oracle_storage_mb", self.oracle_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.oracle:
@@ -242,6 +247,7 @@ class NodeConfig:
                 raise InvalidSetting("oracle", "needs a miner with miner_account_keystore and mine_jobs")
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         self._check_native()
+        _within("hosting_apps", self.hosting_apps, 1, LIST_MAX)
         if self.unbonded_ask is not None:
             try:
                 parse_amount(self.unbonded_ask)

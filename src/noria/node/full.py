@@ -26,6 +26,7 @@ from noria.consensus.signatures import BLS
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import upgrades_of
+from noria.hosting.messages import app_protocol
 from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
 from noria.market.miner.service import MinerService
@@ -282,6 +283,7 @@ class FullNode:
                     work_protocol(genesis_root),
                     steps_protocol(genesis_root),
                     oracle_protocol(genesis_root),
+                    app_protocol(genesis_root),
                 ),
                 listen=config.listen,
                 external=config.external,

@@ -10,6 +10,7 @@ import typer
 
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options, notify_if_simulated
 from noria.cli.mining.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
+from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.network import NetworkTarget, chain_files, find_target
@@ -77,6 +78,7 @@ def mine(
         ),
     ] = None,
     jury: JuryOption = None,
+    hosting: HostingOption = None,
     enclave: EnclaveOptions,
     oracle: OracleOptions,
     native: NativeOptions,
@@ -161,8 +163,10 @@ def mine(
     check_start_options(checkpoint, full)
     if no_bond and (bond is not None or capacity is not None):
         raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
-    if no_bond and oracle.oracle:
-        raise BadArgument("--oracle needs a bonded miner: remove it or --no-bond")
+    if no_bond and (oracle.oracle or hosting):
+        raise BadArgument(
+            f"--{'hosting' if hosting else 'oracle'} needs a bonded miner: remove it or --no-bond"
+        )
     if no_bond and options.native.get("native"):
         raise BadArgument("--native needs a bonded miner: remove it or --no-bond")
     if (folder / GROUP_SETTINGS).exists():
@@ -185,7 +189,7 @@ def mine(
 
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
         config = replace(config, checkpoint=checkpoint, full=bool(full), jury=jury is not False)
-        config = replace(config, rpc_host=rpc_host, mdns=mdns, **relays)
+        config = replace(config, rpc_host=rpc_host, mdns=mdns, hosting=bool(hosting), **relays)
         _print_banner(home, target, identity, reporter)
         MinerNode(home, target, identity, options, config, reporter, summary_seconds).run()
 

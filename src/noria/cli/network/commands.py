@@ -90,6 +90,14 @@ def up(
     oracle: OracleOptions,
     reporter_program: ReporterProgramOption = None,
     native: NativeOptions,
+    hosting: Annotated[
+        bool | None,
+        typer.Option(
+            "--hosting/--no-hosting",
+            help="Let the local miners host web applications.",
+            show_default="yes, in a new network",
+        ),
+    ] = None,
     until: Annotated[
         Until,
         typer.Option(help="Milestone that every node must reach before the command returns."),
@@ -119,9 +127,10 @@ def up(
     folder, member = find_folder(given if nodes is None and not local else given or DEFAULT_FOLDER)
     if member is not None and local:
         raise BadArgument(f"{folder} holds a group, and {local} makes a local network: pass another --dir")
-    if member is not None and reporting:
+    if member is not None and (reporting or hosting is not None):
         verb = "create" if member.is_creator else "join"
-        raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with the oracle's options")
+        options = "the oracle's options" if reporting else f"--{'' if hosting else 'no-'}hosting"
+        raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with {options}")
     programs = install_programs(reporter_program)
     if member is not None:
         from noria.cli.network.group import process
@@ -160,11 +169,12 @@ def up(
                 plan, enclaves=enclaves, science=science, funds=NATIVE_DEV_FUNDS if is_native else plan.funds
             )
             network = make_network(folder, plan, lambda what, share: note(f"preparing {what}"))
+            hosting = hosting is not False
         if (changed := with_programs(network.spec, programs)) is not None:
             stop_nodes(network, network.nodes)
             save_spec(network.folder, changed, replace=True)
-        if reporting or consent:
-            stop_nodes(network, change_settings(network, reporting | consent))
+        if settings := reporting | consent | ({} if hosting is None else {"hosting": hosting}):
+            stop_nodes(network, change_settings(network, settings))
         launcher.start(network, network.nodes)
     for node in network.nodes:
         note(f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")

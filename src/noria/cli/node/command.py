@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.mining.enclave import EnclaveOptions
+from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
@@ -109,6 +110,7 @@ def node(
         ),
     ] = None,
     jury: JuryOption = None,
+    hosting: HostingOption = None,
     enclave: EnclaveOptions,
     oracle: OracleOptions,
     native: NativeOptions,

@@ -3,7 +3,7 @@
 It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
 ``identity`` (the seed of the peer id), ``known-peers``, ``blocked-peers`` and ``address.json`` (the listening
 addresses). A miner adds ``journal`` (slashing protection), ``work/``, ``jobs/`` and the files of
-`noria.market.miner.pause`, and a reporter ``oracle/``.
+`noria.market.miner.pause`, a reporter ``oracle/`` and a host ``apps/``.
 """
 
 from __future__ import annotations
@@ -76,6 +76,11 @@ class NodeFolder:
     def oracle(self) -> Path:
         """The reporter's signed observations and their records."""
         return self.path / "oracle"
+
+    @property
+    def apps(self) -> Path:
+        """The stores of the applications that the miner hosts."""
+        return self.path / "apps"
 
     @property
     def programs(self) -> Path:

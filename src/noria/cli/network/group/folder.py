@@ -69,6 +69,8 @@ class Member(msgspec.Struct, frozen=True):
         The result of `noria.cli.mining.native.NativeOptions.settings`. Only it holds the owner's consent.
     has_native_peers
         Whether the machine that invited this one called the group native.
+    hosting
+        Whether this machine's owner lets it host web applications.
     """
 
     name: str
@@ -93,6 +95,7 @@ class Member(msgspec.Struct, frozen=True):
     invited_by: str = ""
     native: dict[str, Any] = {}
     has_native_peers: bool = False
+    hosting: bool = False
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

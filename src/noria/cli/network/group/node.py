@@ -130,7 +130,7 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
-    config = replace(config, checkpoint=member.checkpoint or None, full=member.full)
+    config = replace(config, checkpoint=member.checkpoint or None, full=member.full, hosting=member.hosting)
     config = replace(config, rpc_host=member.host, **relay_settings(member.relay))
     return _MemberNode(
         home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, selects_network

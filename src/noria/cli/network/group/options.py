@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options
 from noria.cli.mining.folder import group_folder
+from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.options import CORES_MAX, usable_cores
 from noria.cli.mining.oracle import OracleOptions
@@ -85,6 +86,7 @@ class MemberOptions:
     enclave: EnclaveOptions
     oracle: OracleOptions
     native: NativeOptions
+    hosting: HostingOption = None
     service: Annotated[
         bool | None,
         typer.Option(
@@ -105,6 +107,7 @@ class MemberOptions:
             relay=tuple(self.relay) if self.relay else None,
             cores=self.cores,
             service=self.service,
+            hosting=self.hosting,
             oracle=self.oracle.settings() or None,
             native=self.native.settings(self.folder or group_folder(), member.native),
             **asdict(self.enclave),
@@ -132,6 +135,8 @@ def _changed(member: Member, **options: object) -> Member:
         raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
     if member.runs_native and not member.bond:
         raise BadArgument("--native needs a bonded miner: pass --bond or --no-native")
+    if member.hosting and not member.bond:
+        raise BadArgument("--hosting needs a bonded miner: pass --bond or --no-hosting")
     relay_settings(member.relay)
     _check_enclave(member)
     return member
