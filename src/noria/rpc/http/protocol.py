@@ -78,6 +78,8 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._request_bytes = 0
         self._head_since = None
         super().on_headers_complete()
+        # uvicorn appends trailers to this list, and the application must not take them for headers.
+        self.headers = self.headers.copy()
 
     def on_message_complete(self) -> None:
         """Finish the body and expect the next request's headers."""

@@ -1,0 +1,1 @@
+"""The gateway, through which browsers reach applications (docs/operate/hosting.md)."""

@@ -1,0 +1,167 @@
+"""The ASGI application that faces visitors. It limits and cleans their requests, and sends the responses."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import lru_cache
+from http import HTTPStatus
+from ipaddress import ip_address, ip_network
+from typing import Final
+
+from starlette.types import Receive, Scope, Send
+
+from noria.hosting.gateway.settings import GatewaySettings
+from noria.hosting.http_messages import (
+    BODY_BYTES_MAX,
+    HEADER_BYTES_MAX,
+    HOP_HEADERS,
+    Headers,
+    HttpError,
+    HttpRequest,
+    HttpResponse,
+)
+from noria.network.config import Budget
+from noria.network.rate_limit import RateLimit
+from noria.primitives.types import MIB
+
+BODY_SECONDS: Final = 30.0
+"""The time to send a request's body, or to read one piece of a response."""
+HELD_BYTES_MAX: Final = 256 * MIB
+"""The limit for all request bodies and large responses together."""
+_PIECE_BYTES: Final = 256 * 1024
+_VISITORS_MAX: Final = 65_536
+# WSGI cannot tell an underscore from a hyphen, so such a name could pass for another.
+_DROPPED: Final = re.compile(
+    HOP_HEADERS + rb"|content-length|expect|http2-settings|.*forwarded.*|.*-(real|client|connecting)-ip|.*_.*"
+)
+_PLAIN: Final = [(b"content-type", b"text/plain; charset=utf-8"), (b"x-content-type-options", b"nosniff")]
+_BUSY: Final = "The gateway is busy with large transfers. Try again later."
+
+
+class Front:
+    """Serves what `answer` returns. If it raises `HttpError`, the visitor gets a page of plain text."""
+
+    def __init__(
+        self, answer: Callable[[HttpRequest], Awaitable[HttpResponse]], settings: GatewaySettings
+    ) -> None:
+        self._answer, self._settings = answer, settings
+        self._rate = RateLimit(Budget(settings.rate, 10 * settings.rate), _VISITORS_MAX)
+        self._held = 0
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        if scope["type"] != "http":
+            await send({"type": "websocket.close"})
+            return
+        body, is_read = bytearray(), False
+        try:
+            name, headers, has_body = self._admit(scope)
+            if has_body:
+                await self._read(receive, body)
+            is_read = True
+            target = scope["raw_path"] + (b"?" + query if (query := scope["query_string"]) else b"")
+            response = await self._answer(HttpRequest(name, scope["method"], target, headers, bytes(body)))
+            if len(response.body) > max(_PIECE_BYTES, HELD_BYTES_MAX - self._held):
+                raise HttpError(504 if has_body else 503, _BUSY)
+        except HttpError as error:
+            response = _error_page(error, closes=not is_read)
+        finally:
+            self._held -= len(body)
+        self._held += len(response.body)
+        try:
+            # uvicorn closes the connection of an incomplete response.
+            with suppress(TimeoutError):
+                await _respond(send, response)
+        finally:
+            self._held -= len(response.body)
+
+    def _admit(self, scope: Scope) -> tuple[str, Headers, bool]:
+        """Return the application's name, the headers that it may see, and whether a body follows."""
+        settings, given = self._settings, scope["headers"]
+        # The last value of a forwarding header is the one that the proxy has added.
+        last: dict[bytes, bytes] = dict(given)
+        visitor, scheme = scope["client"][0], b"http"
+        if settings.proxies and _is_among(visitor, settings.proxies):
+            with suppress(ValueError):
+                forwarded = last.get(b"x-forwarded-for", b"").rpartition(b",")[2].partition(b"%")[0]
+                visitor = str(ip_address(forwarded.strip().decode()))
+            scheme = b"https" if last.get(b"x-forwarded-proto") == b"https" else b"http"
+        if settings.rate and not self._rate.take(_subscriber(visitor)):
+            raise HttpError(429, f"Your address may send {settings.rate} requests a second. Try again later.")
+        size = (
+            len(scope["raw_path"]) + len(scope["query_string"]) + sum(len(n) + len(v) + 4 for n, v in given)
+        )
+        if size > HEADER_BYTES_MAX:
+            raise HttpError(431, "The address and the headers exceed 32 KiB. Delete this site's cookies.")
+        hosts = [value for key, value in given if key == b"host"]
+        coding, length = last.get(b"transfer-encoding"), int(last.get(b"content-length", 0))
+        has_body = coding is not None or length > 0
+        if len(hosts) != 1 or scope["raw_path"][:1] != b"/" or scope["method"] == "CONNECT":
+            raise HttpError(400, "A request needs one Host header and a path.")
+        # After an upgrade, the parser would take the body for the next request.
+        if has_body and (b"upgrade" in last or (coding or b"chunked").strip().lower() != b"chunked"):
+            raise HttpError(400, "Send the body over plain HTTP/1.1, with a length or in chunks.")
+        if (name := settings.name_at(hosts[0].decode("latin-1").strip())) is None:
+            raise HttpError(404, f"This gateway serves each application at NAME.{settings.domain}.")
+        if name in settings.blocked:
+            raise HttpError(403, f"This gateway does not serve the application {name}.")
+        headers = [pair for pair in given if not _DROPPED.fullmatch(pair[0])]
+        headers += (b"x-forwarded-for", visitor.encode()), (b"x-forwarded-proto", scheme)
+        return name, headers, has_body
+
+    async def _read(self, receive: Receive, body: bytearray) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BODY_SECONDS):
+                size = 0
+                while (message := await receive())["type"] == "http.request":
+                    # Read past the limit, because many clients send all before they read a response.
+                    size += len(piece := message["body"])
+                    if size <= BODY_BYTES_MAX:
+                        body += piece
+                        self._held += len(piece)
+                    if self._held > HELD_BYTES_MAX:
+                        raise HttpError(503, _BUSY)
+                    if not message["more_body"] or size > 4 * BODY_BYTES_MAX:
+                        if size > BODY_BYTES_MAX:
+                            raise HttpError(413, "The request is larger than 2 MiB. Send less at once.")
+                        return
+        raise HttpError(408, f"The request did not arrive within {BODY_SECONDS:g} s.")
+
+
+def _error_page(error: HttpError, *, closes: bool) -> HttpResponse:
+    headers = [*_PLAIN, (b"cache-control", b"no-store")]
+    if error.status in (429, 503):
+        headers.append((b"retry-after", b"1"))
+    if closes:
+        headers.append((b"connection", b"close"))
+    text = f"{error.status} {HTTPStatus(error.status).phrase}\n\n{error}\n"
+    return HttpResponse(error.status, headers, text.encode(errors="replace"))
+
+
+async def _respond(send: Send, response: HttpResponse) -> None:
+    headers, body = response.headers, response.body
+    if response.status not in (204, 304) and all(name != b"content-length" for name, _ in headers):
+        headers = [*headers, (b"content-length", b"%d" % len(body))]
+    async with asyncio.timeout(BODY_SECONDS * (1 + len(body) // (4 * _PIECE_BYTES))):
+        await send({"type": "http.response.start", "status": response.status, "headers": headers})
+        while len(body) > _PIECE_BYTES:
+            await send({"type": "http.response.body", "body": body[:_PIECE_BYTES], "more_body": True})
+            body = memoryview(body)[_PIECE_BYTES:]  # type: ignore[assignment]
+            # Yield, so that the transport can write and detect a stalled client.
+            await asyncio.sleep(0)
+        await send({"type": "http.response.body", "body": body})
+
+
+@lru_cache(1_024)
+def _is_among(address: str, networks: tuple[str, ...]) -> bool:
+    return any(ip_address(address) in ip_network(network) for network in networks)
+
+
+@lru_cache(1_024)
+def _subscriber(address: str) -> bytes:
+    """Return the part of an address that one visitor cannot vary: in IPv6, the first 64 bits."""
+    parsed = ip_address(address)
+    return (getattr(parsed, "ipv4_mapped", None) or parsed).packed[:8]

@@ -1,0 +1,74 @@
+"""Calls to hosts by their miners' addresses."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.hosting.messages import CALL_SECONDS, Call, app_protocol, encode
+from noria.market.requester.assignment.connection import NotReachable, WorkTransport, dial_miner
+from noria.network.errors import Refusal, RequestRefused, RequestTimeout, TransportError
+from noria.network.peers import PeerId
+from noria.network.transport import Handler, Request
+from noria.primitives.types import Address
+
+REDIAL_SECONDS: Final = 1.0
+_LINKS_MAX: Final = 4_096
+
+
+class HostNotReached(TransportError):
+    """No connection leads to a host, so the call was not sent."""
+
+
+@dataclass(slots=True)
+class _Link:
+    peer: PeerId | None = None
+    problem: str = ""
+    next_dial: float = 0.0
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class Links:
+    """Dials hosts on demand. A node that hosts sets `local` to its own handler."""
+
+    def __init__(self, access: ChainAccess, transport: WorkTransport) -> None:
+        self.access, self.transport = access, transport
+        self.local: Handler | None = None
+        self._protocol = app_protocol(access.genesis_root).name
+        self._link = lru_cache(_LINKS_MAX)(lambda _: _Link())
+
+    async def connect(self, miner: Address) -> PeerId:
+        """Return the connected peer of a miner, or raise `HostNotReached`."""
+        link, clock = self._link(miner), asyncio.get_running_loop().time
+        async with link.lock:
+            if link.peer in (self.transport.peer_id, *(info.peer for info in self.transport.peers())):
+                return link.peer  # type: ignore[return-value]
+            link.peer = None
+            if clock() >= link.next_dial:
+                try:
+                    if (contact := await self.access.contact(miner)) is None:
+                        raise NotReachable("it is no longer a registered miner")
+                    is_own = contact.peer == self.transport.peer_id
+                    link.peer = PeerId(contact.peer) if is_own else await dial_miner(self.transport, contact)
+                    return link.peer
+                except (NotReachable, ChainAccessError) as error:
+                    link.problem, link.next_dial = str(error), clock() + REDIAL_SECONDS
+        raise HostNotReached(f"the host 0x{miner.hex()} is not reachable: {link.problem}")
+
+    async def call(self, miner: Address, call: Call, seconds: float = CALL_SECONDS) -> bytes:
+        """Send a call once and return the encoded answer. Raise `TransportError`."""
+        peer, data = await self.connect(miner), encode(call)
+        if peer != self.transport.peer_id:
+            return await self.transport.request(peer, self._protocol, data, timeout_seconds=seconds)
+        if self.local is None:
+            raise HostNotReached("this node does not host")
+        try:
+            async with asyncio.timeout(seconds):
+                return await self.local(Request(self._protocol, peer, data))
+        except Refusal as refusal:
+            raise RequestRefused(str(refusal)) from None
+        except TimeoutError:
+            raise RequestTimeout("this node's host did not answer in time") from None
