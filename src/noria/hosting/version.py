@@ -12,8 +12,7 @@ A version is a folder with a random salt::
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-from typing import Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
@@ -26,6 +25,7 @@ from noria.work.ids import BlobId
 
 Kind: TypeAlias = Literal["python", "wasi", "static"]
 Read: TypeAlias = Callable[[BlobId], bytes]
+Root: TypeAlias = Annotated[FolderId, msgspec.Meta(min_length=32, max_length=32)]
 
 SETTINGS: Final = "noria/settings.json"
 ADAPTER: Final = "noria/adapter/"
@@ -71,29 +71,44 @@ def read_file(version: Folder, path: str, read: Read, bytes_max: int = VERSION_B
     return b"".join(map(read, entry.chunks))
 
 
-@dataclass(frozen=True, slots=True)
-class Update:
+class Update(msgspec.Struct, frozen=True, array_like=True):
     """The owner's order to serve the version `root`. Hosts obey only a higher `number` than the last.
 
-    The methods' `scope` names the chain and the lease, so that an order counts nowhere else.
+    A restore also replaces the `state`. The methods' `scope` names the chain and the lease, so that an order
+    counts nowhere else.
     """
 
-    number: int
-    root: FolderId
-    signature: bytes = b""
+    number: Annotated[int, msgspec.Meta(gt=0, lt=1 << 62)]
+    root: Root
+    state: Root | None = None
+    signature: Annotated[bytes, msgspec.Meta(max_length=65)] = b""
 
     def signed(self, scope: bytes, owner: PrivateKey) -> Update:
         """Return this order with the owner's signature."""
-        return replace(self, signature=owner.sign(self._digest(scope)))
+        return msgspec.structs.replace(self, signature=owner.sign(self._digest(scope)))
 
     def is_from(self, scope: bytes, owner: Address) -> bool:
-        """Return whether `owner` has signed this untrusted order."""
+        """Return whether `owner` has signed this order."""
         try:
-            return self.number > 0 and recover_address(self._digest(scope), self.signature) == owner
+            return recover_address(self._digest(scope), self.signature) == owner
         except InvalidKey:
             return False
 
+    def encode(self) -> bytes:
+        """Return at most 150 bytes."""
+        return msgspec.msgpack.encode(self)
+
+    @classmethod
+    def decode(cls, data: bytes) -> Update:
+        """Return the order in untrusted bytes, or raise `InvalidVersion`."""
+        try:
+            update = msgspec.msgpack.decode(data, type=cls)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise InvalidVersion(f"the update is malformed: {error}") from None
+        if update.encode() != data:
+            raise InvalidVersion("the update is not in its canonical form")
+        return update
+
     def _digest(self, scope: bytes) -> Hash32:
-        return blake3(
-            b"noria/app-update/1" + rlp.encode([scope, rlp.integer_to_bytes(self.number), self.root])
-        )
+        fields = rlp.encode([scope, rlp.integer_to_bytes(self.number), self.root, self.state or b""])
+        return blake3(b"noria/app-update/1" + fields)
