@@ -102,7 +102,7 @@ class Runner:
             stdin = f"open('/tmp/in', 'wb', 0).write({request!r})\nos.close(0)\nos.open('/tmp/in', 0)\n"
             serve = "" if request is None else stdin + versions.SERVE
             script = f"{versions.START}\nimport os\n{serve}\nos._exit(0)"
-            data = capture(exec).call([script, {"__name__": "__main__"}]).archive()
+            data = capture(exec).call([script, {"__name__": "__main__"}]).archive
         outcome = program.run(data, START_FUEL, folder=folder.manifest, read_chunk=chunks.read)
         if outcome.status or outcome.output[4:].startswith(b"NoriaRe"):
             return Ran(
