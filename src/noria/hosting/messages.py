@@ -48,8 +48,9 @@ class _Message(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag=True
 class Visit(_Message, frozen=True):
     """Anybody: run a visitor's HTTP request at a Unix time. The answer is a `Response`.
 
+    If it ``is_read``, the host never writes, and answers with status 409 if the run changes the state.
     ``floor`` is the term and counter of the newest head that the gateway has seen. With ``at``, the hash of a
-    head of the last minute, the host repeats a read there and never writes.
+    head of the last minute, the host repeats a read there.
     """
 
     request: Annotated[bytes, Meta(max_length=REQUEST_BYTES_MAX)]
@@ -57,6 +58,7 @@ class Visit(_Message, frozen=True):
     nonce: Annotated[bytes, Meta(min_length=16, max_length=16)]
     floor: tuple[_Number, _Number] = (0, 0)
     at: _Hash | None = None
+    is_read: bool = False
 
 
 class Response(_Message, frozen=True):
