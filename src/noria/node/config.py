@@ -15,6 +15,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final, get_type_hints
 
+from noria.hosting.gateway.settings import GatewaySettings, InvalidGatewaySettings
 from noria.node.errors import InvalidConfiguration, InvalidSetting
 from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
@@ -126,6 +127,10 @@ class NodeConfig:
         Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
     hosting, hosting_apps
         Whether the miner hosts web applications, and how many at most. The node enrols it on chain.
+    gateway, gateway_host, gateway_fallback
+        The port and address that serve hosted applications, and whether a free port replaces a taken one.
+    gateway_domain, gateway_custom, gateway_block, gateway_proxy, gateway_rate
+        See `noria.hosting.gateway.settings.GatewaySettings`. A custom domain has the form ``DOMAIN=NAME``.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -193,6 +198,14 @@ class NodeConfig:
     native_storage_mb: int | None = None
     hosting: bool = False
     hosting_apps: int = 16
+    gateway: int | None = None
+    gateway_host: str = "127.0.0.1"
+    gateway_fallback: bool = False
+    gateway_domain: str = "localhost"
+    gateway_custom: tuple[str, ...] = ()
+    gateway_block: tuple[str, ...] = ()
+    gateway_proxy: tuple[str, ...] = ()
+    gateway_rate: int = 10
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -248,6 +261,8 @@ class NodeConfig:
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         self._check_native()
         _within("hosting_apps", self.hosting_apps, 1, LIST_MAX)
+        _within("gateway", self.gateway or 0, 0, PORT_MAX)
+        self.gateway_settings()
         if self.unbonded_ask is not None:
             try:
                 parse_amount(self.unbonded_ask)
@@ -265,6 +280,16 @@ class NodeConfig:
                     raise InvalidSetting(name, f"{path!r:.80} is not an absolute path")
         if self.native_storage_mb is not None:
             _within("native_storage_mb", self.native_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
+
+    def gateway_settings(self) -> GatewaySettings:
+        """Return how the gateway treats its visitors, or raise `InvalidSetting`."""
+        custom = dict(each.partition("=")[::2] for each in self.gateway_custom)
+        try:
+            return GatewaySettings(
+                self.gateway_domain, custom, self.gateway_block, self.gateway_proxy, self.gateway_rate
+            )
+        except InvalidGatewaySettings as error:
+            raise InvalidSetting(f"gateway_{error.args[0]}", error.args[1]) from None
 
     @property
     def takes_jobs(self) -> bool:
@@ -310,7 +335,7 @@ def load_config(
 
     def put(name: str, value: Any, origin: str) -> None:
         # Deny lists add up, because a replaced one would silently lift a ban.
-        if name == "oracle_deny" and name in found:
+        if name in ("oracle_deny", "gateway_block") and name in found:
             lists = (_convert(name, hints[name], *each, file) for each in (found[name], (value, origin)))
             value = list(dict.fromkeys(host for hosts in lists for host in hosts))
         found[name] = (value, origin)

@@ -26,6 +26,7 @@ from noria.consensus.signatures import BLS
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import upgrades_of
+from noria.hosting.links import Links
 from noria.hosting.messages import app_protocol
 from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
@@ -135,12 +136,14 @@ class FullNode:
     steps: StepService
     sync: Sync
     access: NodeAccess
+    links: Links
     miner: ValidatorDuties | None
     market: MinerService | None
     registry_duty: RegistryDuty | None
     jury: JuryService | None
     enclave: NodeEnclave | None
     oracle: Reporter | None
+    gateway_url: str | None = None
 
     def __init__(
         self,
@@ -358,6 +361,7 @@ class FullNode:
 
     async def _start_chain(self, key: BlsSecretKey | None, stack: AsyncExitStack) -> None:
         self.access = NodeAccess(self.chain, self.transport)
+        self.links = Links(self.access, self.transport)
         self.gossip = Gossip(self.transport, self._topics, self.chain, self.operations)
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
         self.gossip.has_split = self.sync.forks.has_split

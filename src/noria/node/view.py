@@ -95,6 +95,7 @@ class NodeView:
             "oracle": oracle,
             "jury": None if node.jury is None else node.jury.status(),
             "paused": paused,
+            "gateway": node.gateway_url,
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
             "reachability": node.discovery.status(),

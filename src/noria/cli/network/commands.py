@@ -47,6 +47,8 @@ app = typer.Typer(help="Run a network on this machine, or on the machines of a g
 app.add_typer(group.app)
 app.add_typer(members.app)
 app.add_typer(network_app)
+GATEWAY_PORT: Final = 8080
+"""A network in a named folder takes a free port instead, because it is seldom the only one."""
 WAIT_SECONDS: Final = 180.0
 ENCLAVES_SECONDS: Final = 900.0
 """The first enclave on a machine compiles Python."""
@@ -168,6 +170,7 @@ def up(
             plan = replace(
                 plan, enclaves=enclaves, science=science, funds=NATIVE_DEV_FUNDS if is_native else plan.funds
             )
+            plan = replace(plan, gateway=GATEWAY_PORT if given is None else 0)
             network = make_network(folder, plan, lambda what, share: note(f"preparing {what}"))
             hosting = hosting is not False
         if (changed := with_programs(network.spec, programs)) is not None:

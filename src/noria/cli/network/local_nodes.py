@@ -53,7 +53,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "peers": found and found["peers"],
         "slot": found and found["slot"],
         "blocks_made": found and (found["miner"] or {}).get("blocks"),
-        **{name: found and found.get(name) for name in ("enclave", "oracle", "jury", "paused")},
+        **{name: found and found.get(name) for name in ("enclave", "oracle", "jury", "paused", "gateway")},
         "problem": problem,
         "storage_problems": found.get("storageProblems", []) if found else [],
     }
@@ -77,6 +77,8 @@ def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
             print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
         for line in court_lines(row["jury"], row["paused"]):
             print(f"{row['name']:<9} {line}")
+        if gateway := row["gateway"]:
+            print(f"{row['name']:<9} gateway: {gateway.replace('{name}', 'NAME')}")
         if oracle := row["oracle"]:
             print(f"{row['name']:<9} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")
 

@@ -13,6 +13,7 @@ from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.node.gateway import GatewayOptions
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import (
     CheckpointOption,
@@ -114,6 +115,7 @@ def node(
     enclave: EnclaveOptions,
     oracle: OracleOptions,
     native: NativeOptions,
+    gateway: GatewayOptions,
     unbonded_ask: Annotated[
         str | None,
         typer.Option(
@@ -154,8 +156,8 @@ def node(
     prints the resulting settings.
     """
     given = {name: value for name, value in locals().items() if name not in ("config", "relay", "native")}
-    # The fields `enclave` and `oracle` replace the groups of the same names.
-    given |= asdict(enclave) | asdict(oracle) | relay_settings(relay)
+    # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
+    given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
     settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
     from noria.cli.node.serving import serve
 

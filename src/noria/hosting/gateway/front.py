@@ -84,7 +84,7 @@ class Front:
         # The last value of a forwarding header is the one that the proxy has added.
         last: dict[bytes, bytes] = dict(given)
         visitor, scheme = scope["client"][0], b"http"
-        if settings.proxies and _is_among(visitor, settings.proxies):
+        if settings.proxy and _is_among(visitor, settings.proxy):
             with suppress(ValueError):
                 forwarded = last.get(b"x-forwarded-for", b"").rpartition(b",")[2].partition(b"%")[0]
                 visitor = str(ip_address(forwarded.strip().decode()))
@@ -106,7 +106,7 @@ class Front:
             raise HttpError(400, "Send the body over plain HTTP/1.1, with a length or in chunks.")
         if (name := settings.name_at(hosts[0].decode("latin-1").strip())) is None:
             raise HttpError(404, f"This gateway serves each application at NAME.{settings.domain}.")
-        if name in settings.blocked:
+        if name in settings.block:
             raise HttpError(403, f"This gateway does not serve the application {name}.")
         headers = [pair for pair in given if not _DROPPED.fullmatch(pair[0])]
         headers += (b"x-forwarded-for", visitor.encode()), (b"x-forwarded-proto", scheme)

@@ -14,7 +14,7 @@ _DOMAIN: Final = re.compile(r"([a-z0-9-]+\.)*[a-z][a-z0-9-]*")
 
 
 class InvalidGatewaySettings(ValueError):
-    """A setting of the gateway has an invalid value."""
+    """A setting has an invalid value. The arguments are its name and the problem."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,9 +27,9 @@ class GatewaySettings:
         The application ``notes`` is served at ``notes.<domain>``.
     custom
         The application for each further host name.
-    blocked
+    block
         Applications that the gateway refuses under every host name.
-    proxies
+    proxy
         Addresses or networks of the reverse proxies whose forwarding headers count.
     rate
         Requests a second for each visitor, who may save them up for ten seconds. 0 sets no limit.
@@ -37,30 +37,29 @@ class GatewaySettings:
 
     domain: str = "localhost"
     custom: Mapping[str, str] = field(default_factory=dict)
-    blocked: tuple[str, ...] = ()
-    proxies: tuple[str, ...] = ()
+    block: tuple[str, ...] = ()
+    proxy: tuple[str, ...] = ()
     rate: int = 10
 
     def __post_init__(self) -> None:
-        for domain in (self.domain, *self.custom):
-            if not _DOMAIN.fullmatch(domain):
-                raise InvalidGatewaySettings(
-                    f"{domain!r} is not a lower-case domain such as apps.example.org"
-                )
+        a_domain, a_name = "a lower-case domain such as apps.example.org", "the name of an application"
+        for setting, values, pattern, kind in (
+            ("domain", [self.domain], _DOMAIN, a_domain),
+            ("custom", self.custom, _DOMAIN, a_domain),
+            ("custom", self.custom.values(), NAME, f"{a_name}: use DOMAIN=NAME"),
+            ("block", self.block, NAME, a_name),
+        ):
+            for value in values:
+                if not pattern.fullmatch(value):
+                    raise InvalidGatewaySettings(setting, f"{value!r:.80} is not {kind}")
         if "localhost" in self.custom:
-            raise InvalidGatewaySettings("a node trusts pages from localhost: choose another custom domain")
-        for name in (*self.custom.values(), *self.blocked):
-            if not NAME.fullmatch(name):
-                raise InvalidGatewaySettings(
-                    f"{name!r} is not a name: use 3 to 40 lower-case letters, digits and hyphens"
-                )
-        for proxy in self.proxies:
-            try:
-                ip_network(proxy)
-            except ValueError:
-                raise InvalidGatewaySettings(f"the proxy {proxy!r} is not an IP address or network") from None
+            raise InvalidGatewaySettings("custom", "a node trusts pages from localhost: use another domain")
+        try:
+            list(map(ip_network, self.proxy))
+        except ValueError as error:
+            raise InvalidGatewaySettings("proxy", str(error)) from None
         if self.rate < 0:
-            raise InvalidGatewaySettings(f"the gateway's rate is {self.rate}: use 0 for no limit")
+            raise InvalidGatewaySettings("rate", f"{self.rate} is negative: use 0 for no limit")
 
     def name_at(self, host: str) -> str | None:
         """Return the application that a ``Host`` header names, if any."""

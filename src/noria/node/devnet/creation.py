@@ -8,7 +8,7 @@ import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -73,6 +73,8 @@ class NetworkPlan:
         Whether the chain also pins ``python-science``.
     funds
         The balance of each development account.
+    gateway
+        The port of the first node's gateway, if it has one. 0 selects a free port.
     """
 
     nodes: int = 4
@@ -84,6 +86,7 @@ class NetworkPlan:
     oracle: OracleParameters = LOCAL_ORACLE
     science: bool = False
     funds: Wei = DEV_FUNDS
+    gateway: int | None = None
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds."""
@@ -148,7 +151,7 @@ def _make(folder: Path, plan: NetworkPlan, progress: Progress) -> Network:
     if plan.science:
         progress(SCIENCE, 0.0)
         install_science()
-    ports = iter(_free_ports(2 * plan.nodes))
+    ports = iter(_free_ports(2 * plan.nodes + (plan.gateway == 0)))
     members = [
         _Member(
             f"node-{number}",
@@ -160,6 +163,7 @@ def _make(folder: Path, plan: NetworkPlan, progress: Progress) -> Network:
         )
         for number in range(1, plan.nodes + 1)
     ]
+    plan = replace(plan, gateway=next(ports)) if plan.gateway == 0 else plan
     progress("keys", 0.0)
     _write_keys(folder, members)
     batches = _run_work(members, plan, progress)
@@ -248,6 +252,8 @@ def _write_node(network: Network, member: _Member, batch: GenesisBatch, plan: Ne
         lines.append("enclave = true")
     if entry == network.nodes[0]:
         lines += ["# `noria chain verify` needs all blocks.", "keep_blocks_days = 0"]
+        if plan.gateway is not None:
+            lines += [f"gateway = {plan.gateway}", "gateway_fallback = true"]
     network.config(entry).write_text("\n".join(lines) + "\n")
 
 
