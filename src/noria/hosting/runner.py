@@ -99,7 +99,8 @@ class Runner:
             data = request or b""
         else:
             program = self._python = self._python or self._sandbox.load(installed().path.read_bytes())
-            stdin = f"open('/tmp/in', 'wb', 0).write({request!r})\nos.close(0)\nos.open('/tmp/in', 0)\n"
+            stdin = f"open('/tmp/in', 'wb', 0).write({request!r})\nos.close(0)\n"
+            stdin += "os.open('/tmp/in', os.O_RDONLY)\n"
             serve = "" if request is None else stdin + versions.SERVE
             script = f"{versions.START}\nimport os\n{serve}\nos._exit(0)"
             data = capture(exec).call([script, {"__name__": "__main__"}]).archive
