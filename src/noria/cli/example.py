@@ -79,6 +79,14 @@ CATALOGUE: Final = {
     "private-data": Example(
         "Sell answers about records that stay secret.", ("python invent.py", "cat README.md")
     ),
+    "notes": Example(
+        "Keep a Flask application with a login running on the miners.",
+        (
+            "pip install flask",
+            NETWORK,
+            'noria deploy app.py --name notes --budget "50 NOR" --use "3 NOR/day"',
+        ),
+    ),
     "inference": Example("Chat with a language model, and catch a miner that cheats.", ("cat README.md",)),
     "oracle": Example("Bring data to contracts. Has the interfaces for Solidity.", ("cat README.md",)),
     "insurer": Example("Ask a website and a model from a child chain, and pay a token.", ("cat README.md",)),
