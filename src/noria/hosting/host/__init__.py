@@ -1,0 +1,1 @@
+"""A miner's side of hosting: the replication rules, the store and their driver."""
