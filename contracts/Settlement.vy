@@ -115,6 +115,9 @@ CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 WORK_LEDGER: constant(address) = 0x4E6f726961000000000000000000000000000003
 JOB_MARKET: constant(address) = 0x4e6F726961000000000000000000000000000004
 REWARD_POOL: constant(address) = 0x4E6f726961000000000000000000000000000008
+# fork hosting
+HOSTING: constant(address) = 0x4e6F726961000000000000000000000000000013
+# end fork
 
 # EIP-712.
 DOMAIN_TYPE: constant(bytes32) = keccak256(
@@ -162,6 +165,10 @@ _separator: bytes32
 
 # Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
+# fork hosting
+
+_host_payments: uint256
+# end fork
 
 @deploy
 def __init__(challenge_blocks: uint256, fee_basis_points: uint256):
@@ -375,6 +382,31 @@ def claim():
     self.owed[msg.sender] = 0
     raw_call(msg.sender, b"", value=amount)
 
+# fork hosting
+# ---------------------------------------------------------------- for Hosting
+
+@external
+@payable
+def pay_host(miner: address, fuel: uint256):
+    """
+    @notice Pay the value sent to a host, less the fee, and credit that fee.
+    @dev Each credit needs a batch. This one has job 0 and weight 0, and its root is that of no tree.
+    """
+    assert msg.sender == HOSTING, "Settlement: only Hosting pays hosts"
+    self._host_payments += 1
+    root: bytes32 = keccak256(abi_encode(HOSTING, self._host_payments))
+    # A miner can commit any root to a job. That harms only itself: the next payment to any host moves the root on.
+    assert self._batches[miner][root] == 0, "Settlement: committed already"
+    fee: uint256 = self._fee(msg.value)
+    word: uint256 = (1 << COUNT_AT) | (min(fuel, FUEL_MAX) << FUEL_AT) | (block.number << BLOCK_AT) | PAID
+    if extcall WorkLedger(WORK_LEDGER).credit(miner, root, fee) > 0:
+        word |= CREDITED
+    self._batches[miner][root] = word
+    if fee > 0:
+        extcall RewardPool(REWARD_POOL).feed(value=fee)
+    self._pay(miner, msg.value - fee)
+
+# end fork
 # ---------------------------------------------------------------- for WorkLedger
 
 @external

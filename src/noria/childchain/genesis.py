@@ -11,6 +11,7 @@ from noria.execution.system_contracts import (
     BURNED,
     DATA_MARKET,
     GATEWAY,
+    HOSTING,
     MEMBERS,
     PORTAL,
     PORTAL_TOKEN,
@@ -75,7 +76,7 @@ def wrong_chain_problem(to: bytes | None, value: int, genesis: bytes = FIRST_GEN
             "this child has no Portal, and nobody can spend money at its address: use a child that was "
             "started with the fork applications"
         )
-    if not value or (to not in MAIN_CONTRACTS and to not in (MEMBERS, DATA_MARKET)):
+    if not value or (to not in MAIN_CONTRACTS and to not in (MEMBERS, DATA_MARKET, HOSTING)):
         return None
     return (
         f"{format_data(to)} is a contract of the main chain, and nobody can spend money there on a child: "

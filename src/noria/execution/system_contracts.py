@@ -75,6 +75,9 @@ PORTAL_TOKEN: Final = Address(_NAMESPACE + b"\x00\x11")
 DATA_MARKET: Final = Address(_NAMESPACE + b"\x00\x12")
 """Private data sets, their requests and the locked prices, from the fork ``data`` on."""
 
+HOSTING: Final = Address(_NAMESPACE + b"\x00\x13")
+"""Web applications, their hosts and their escrows, from the fork ``hosting`` on."""
+
 NORIA_CONTRACTS: Final = {
     "Consensus": CONSENSUS,
     "MinerRegistry": MINER_REGISTRY,

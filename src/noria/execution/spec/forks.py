@@ -21,6 +21,7 @@ from noria.execution.system_contracts import (
     COURT,
     DATA_MARKET,
     GATEWAY,
+    HOSTING,
     JOB_MARKET,
     MEMBERS,
     MINER_REGISTRY,
@@ -78,6 +79,9 @@ APPLICATIONS: Final = "applications"
 
 DATA: Final = "data"
 """The fork that lets researchers pay for answers from private data sets."""
+
+HOSTING_FORK: Final = "hosting"
+"""The fork that pays miners to keep web applications running."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +148,7 @@ FORKS: Final = {
         precompiles=("execute.letters",),
     ),
     DATA: Fork(contracts={DATA_MARKET: "DataMarket", REWARD_POOL: "RewardPool.data"}),
+    HOSTING_FORK: Fork(contracts={HOSTING: "Hosting", SETTLEMENT: "Settlement.hosting"}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 

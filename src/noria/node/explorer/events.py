@@ -25,6 +25,7 @@ CONTRACTS: Final = {address: name for name, address in system_contracts.NORIA_CO
     system_contracts.ORACLE_HUB: "OracleHub",
     system_contracts.PORTAL: "Portal",
     system_contracts.DATA_MARKET: "DataMarket",
+    system_contracts.HOSTING: "Hosting",
     system_contracts.REPORTER_REGISTRY: "ReporterRegistry",
 }
 _DECODERS: Final = {address: Contract(name, address) for address, name in CONTRACTS.items()}

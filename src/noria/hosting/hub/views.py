@@ -1,0 +1,195 @@
+"""Readers of `Hosting` at the head. None of them scans logs.
+
+All raise `NoHosting` before the fork ``hosting``, and `ChainAccessError` if the chain is unavailable or its
+answer does not decode. A value is final once the block that is stored with it is.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Any, Final
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.market.views import UndecodableReturnData
+from noria.execution.contract import Hosting
+from noria.hosting.heads import Term
+from noria.hosting.hub import money
+from noria.hosting.hub.calls import NAME, app_id
+from noria.primitives.types import ZERO_ADDRESS, Address, Hash32, Wei
+
+PAGE: Final = 64
+
+
+class NoHosting(ChainAccessError):
+    """The chain has not activated the fork ``hosting``."""
+
+    is_final = True
+
+
+class State(IntEnum):
+    """An application closes when its owner says so or its escrow is empty, and ends with the refund."""
+
+    OPEN = 1
+    CLOSING = 2
+    ENDED = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Seat:
+    """A `host`, seated in `block`, or the zero address. The bucket lacked `spent` wei at `time`."""
+
+    host: Address
+    block: int
+    spent: Wei
+    time: int
+
+
+@dataclass(frozen=True, slots=True)
+class App:
+    """An application. `price` is in wei per fuel, and `use` in wei per day.
+
+    Attributes
+    ----------
+    lease, lease_block
+        The history's id, which is zero until it has hosts, and the block of its ``open`` or ``reset``.
+    has_paid
+        Whether a host has collected under this lease.
+    draw_block, draws
+        The block that emptied a seat, or 0 while none is empty, and the number of such calls.
+    """
+
+    id: Hash32
+    name: str
+    owner: Address
+    state: State
+    price: int
+    use: Wei
+    escrow: Wei
+    lease: Hash32
+    has_paid: bool
+    lease_block: int
+    draw_block: int
+    closing_block: int
+    draws: int
+    seats: tuple[Seat, ...]
+    term: Term
+    term_block: int
+    allowed: list[Address]
+
+    @property
+    def hosts(self) -> tuple[Address, ...]:
+        """The seated hosts. A closed application keeps its last ones."""
+        return tuple(seat.host for seat in self.seats if seat.host != ZERO_ADDRESS)
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the hosts only keep the state, and answer visitors with 402."""
+        return self.escrow <= money.reserve(self.price, self.use)
+
+    def can_assign(self, head: int) -> bool:
+        """Return whether a seat is empty and the seed exists, at the head with this number."""
+        return 0 < self.draw_block <= head - 2
+
+    def bucket(self, host: Address, now: int) -> int:
+        """Return the wei in a seated host's bucket, before its uncollected use."""
+        seat = next(seat for seat in self.seats if seat.host == host)
+        return money.bucket_level(self.use, seat.spent, now - seat.time)
+
+    def dates(self, now: int) -> tuple[int, int]:
+        """Return the earliest times of freezing and of deletion, if the hosts collect hourly."""
+        uncollected = (money.daily_rent(self.price) + self.use) // 24
+        freezes, deleted = money.seconds_left(self.escrow - uncollected, self.price, self.use)
+        return now + freezes, now + deleted
+
+
+@dataclass(frozen=True, slots=True)
+class Tenure:
+    """A miner's latest time as a host of one application.
+
+    Attributes
+    ----------
+    fuel
+        All use that the application has ever paid to this miner. It survives a new lease.
+    left_time, left_block
+        When it lost the seat, or the application closed; else 0. It can collect for ``T_CLOSE`` more blocks.
+    """
+
+    lease: Hash32
+    seat: int
+    rent_until: int
+    fuel: int
+    left_time: int
+    left_block: int
+    declined: bool
+
+
+async def read_app(access: ChainAccess, app: Hash32) -> App | None:
+    """Return the application with this `app_id`, or None if its name is free."""
+    fields = await _read(access, "apps", app)
+    if fields["owner"] == ZERO_ADDRESS:
+        return None
+    name, term = fields["name"].decode(errors="replace"), fields["term"]
+    if not (
+        NAME.fullmatch(name) and app_id(name) == app and fields["price"] and 0 < fields["state"] <= max(State)
+    ):
+        raise UndecodableReturnData("the node shows an impossible application: use another node")
+    members = tuple(member for member in term["members"] if member != ZERO_ADDRESS)
+    fields["term"] = Term(fields["lease"], members, term["number"], term["previous"], term["head"])
+    fields["seats"] = tuple(Seat(**seat) for seat in fields["seats"])
+    return App(app, term_block=term["block"], **fields | {"name": name, "state": State(fields["state"])})
+
+
+async def read_tenure(access: ChainAccess, app: Hash32, miner: Address) -> Tenure | None:
+    """Return a miner's tenure, or None if it has never hosted the application."""
+    tenure = Tenure(**await _read(access, "tenures", app, miner))
+    return tenure if any(tenure.lease) else None
+
+
+async def read_hosted(access: ChainAccess, miner: Address) -> list[Hash32]:
+    """Return the open applications that a miner hosts."""
+    return list(await _read(access, "hosted", miner))
+
+
+async def read_named(access: ChainAccess, owner: Address = ZERO_ADDRESS, first: int = 0) -> list[Hash32]:
+    """Return a `PAGE` of one owner's or of all applications, in any state, oldest first."""
+    return list(await _read(access, "named", owner, first))
+
+
+async def read_name_count(access: ChainAccess, owner: Address = ZERO_ADDRESS) -> int:
+    """Return the number of one owner's or of all applications."""
+    return int(await _read(access, "name_count", owner))
+
+
+async def read_offers(access: ChainAccess) -> dict[Address, int]:
+    """Return the ask prices of the miners that can be drawn now, among the first 4,096 that enrolled."""
+    found: dict[Address, int] = {}
+    for first in range(0, min(await _read(access, "miner_count"), 4096), PAGE):
+        found |= {
+            each["miner"]: each["ask_price"]
+            for each in await _read(access, "offers", first)
+            if each["eligible"]
+        }
+    return found
+
+
+async def read_limit(access: ChainAccess, miner: Address) -> int:
+    """Return how many applications a miner offers to host."""
+    return int(await _read(access, "limits", miner))
+
+
+async def read_owed(access: ChainAccess, account: Address) -> Wei:
+    """Return what an owner can claim after failed refunds."""
+    return Wei(await _read(access, "owed", account))
+
+
+async def _read(access: ChainAccess, function: str, *arguments: object) -> Any:
+    answer = await access.call(Hosting.address, Hosting.encode(function, *arguments))
+    if not answer:
+        raise NoHosting(
+            "applications need the fork `hosting`, which this chain has not activated: use the main chain, "
+            "and upgrade its network with `noria network upgrade`"
+        )
+    if (value := Hosting.decode(function, answer)) is None:
+        raise UndecodableReturnData(f"Hosting's answer to {function} is malformed: use another node")
+    return value
