@@ -74,13 +74,14 @@ def read_file(version: Folder, path: str, read: Read, bytes_max: int = VERSION_B
 class Update(msgspec.Struct, frozen=True, array_like=True):
     """The owner's order to serve the version `root`. Hosts obey only a higher `number` than the last.
 
-    A restore also replaces the `state`. The methods' `scope` names the chain and the lease, so that an order
-    counts nowhere else.
+    A restore also replaces the `state`. `is_static` tells gateways, which cannot read secret settings, to
+    check each file. The methods' `scope` names the chain and the lease, so that an order counts nowhere else.
     """
 
     number: Annotated[int, msgspec.Meta(gt=0, lt=1 << 62)]
     root: Root
     state: Root | None = None
+    is_static: bool = False
     signature: Annotated[bytes, msgspec.Meta(max_length=65)] = b""
 
     def signed(self, scope: bytes, owner: PrivateKey) -> Update:
@@ -110,5 +111,6 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
         return update
 
     def _digest(self, scope: bytes) -> Hash32:
-        fields = rlp.encode([scope, rlp.integer_to_bytes(self.number), self.root, self.state or b""])
+        number, is_static = map(rlp.integer_to_bytes, (self.number, int(self.is_static)))
+        fields = rlp.encode([scope, number, self.root, self.state or b"", is_static])
         return blake3(b"noria/app-update/1" + fields)
