@@ -790,6 +790,29 @@ class Program:
         exceptions. The output then includes the changed files. A wrong chunk is a `MachineFailure`. An invalid
         manifest is a `ValueError`, and so is a folder with ``job_key`` or ``on_output``.
         """
+    @property
+    def image_bytes(self) -> int:
+        """The memory that an image occupies; 0 for another program."""
+    def run_app(
+        self,
+        input: bytes,
+        fuel_limit: int,
+        *,
+        seed: bytes,
+        manifests: tuple[bytes, bytes],
+        times: tuple[int, int],
+        room: int,
+        environment: list[str],
+        read_chunk: Callable[[bytes], bytes],
+        derive: Callable[[bytes, int], tuple[int, bytes]],
+        scripts: tuple[str, str] | None,
+    ) -> tuple[Outcome, Program | None]:
+        """Run a hosted application, as ``docs/protocol/sandbox.md`` describes. Errors are those of `run`.
+
+        ``manifests`` are the version's and the state's. ``times`` are the start-up's and the run's, in nanoseconds.
+        ``derive`` gets a write to ``/dev/kdf`` and the fuel that is left, and returns the price and the key.
+        With ``scripts``, the first runs as a start-up. If it returns, the result includes an image that runs the second.
+        """
 
 @final
 class Sandbox:

@@ -9,7 +9,8 @@ use noria_enclave::run::OpenUnit;
 use noria_enclave::sealing::SealedUnit;
 use noria_sandbox::gemm::Kernel;
 use noria_sandbox::snapshot::{self, Constant, Data, Hosted, Recipe, Word};
-use noria_sandbox::wasi::{Files, Folder};
+use noria_sandbox::wasi::folder::ChunkReader;
+use noria_sandbox::wasi::{AppInputs, Files, Folder};
 use noria_sandbox::{EngineKind, FUEL_MAX, INSTRUMENTER_VERSION, MemoryLimits, TableLimits, Unit};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -80,13 +81,71 @@ impl Program {
                 .run(|unit, folder| self.0.run_unit(unit, folder))
                 .map_err(errors::machine)
         })?;
-        Ok(Outcome {
+        Ok(Outcome::new(py, outcome))
+    }
+
+    #[getter]
+    fn image_bytes(&self) -> usize {
+        self.0.image_bytes()
+    }
+
+    #[pyo3(signature = (input, fuel_limit, *, seed, manifests, times, room, environment, read_chunk, derive, scripts))]
+    #[expect(clippy::too_many_arguments, reason = "keyword arguments of a Python function")]
+    fn run_app(
+        &self,
+        py: Python<'_>,
+        input: &[u8],
+        fuel_limit: u64,
+        seed: &[u8],
+        manifests: (PyBackedBytes, PyBackedBytes),
+        times: (u64, u64),
+        room: u64,
+        environment: Vec<String>,
+        read_chunk: Py<PyAny>,
+        derive: Py<PyAny>,
+        scripts: Option<(String, String)>,
+    ) -> PyResult<(Outcome, Option<Self>)> {
+        let (raise, raised) = mpsc::channel();
+        let reader = chunk_reader(Some(read_chunk), raise.clone());
+        let derive = Box::new(move |request: &[u8], fuel: u64| {
+            let derived = Python::attach(|py| -> PyResult<(u64, Vec<u8>)> {
+                derive.bind(py).call1((PyBytes::new(py, request), fuel))?.extract()
+            });
+            derived.map_err(|error| raise.send(error)).ok()
+        });
+        let inputs = AppInputs { start_time: times.0, time: times.1, room, environment, derive };
+        let folder = Folder::of_app(&manifests.0, &manifests.1, reader, inputs)
+            .map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let unit = Unit { program_id: self.0.id(), input: input.into(), fuel_limit, seed: Some(convert::hash(seed)?) };
+        let ran = py.detach(|| match scripts {
+            Some(scripts) => self.0.start_up(&unit, folder, scripts.into()),
+            None => Ok((self.0.run_unit(&unit, Some(folder))?, None)),
+        });
+        let (outcome, image) = ran.map_err(|error| raised.try_recv().unwrap_or_else(|_| errors::machine(error)))?;
+        Ok((Outcome::new(py, outcome), image.map(Self)))
+    }
+}
+
+impl Outcome {
+    fn new(py: Python<'_>, outcome: noria_sandbox::Outcome) -> Self {
+        Self {
             status: outcome.status as u8,
             output: convert::bytes(py, outcome.output).unbind(),
             log: convert::bytes(py, outcome.log).unbind(),
             fuel: outcome.fuel,
-        })
+        }
     }
+}
+
+/// Calls `read_chunk`, and sends its exception to `raise`.
+fn chunk_reader(read_chunk: Option<Py<PyAny>>, raise: mpsc::Sender<PyErr>) -> ChunkReader {
+    Box::new(move |id: &B256| {
+        let read_chunk = read_chunk.as_ref()?;
+        let read = Python::attach(|py| -> PyResult<Vec<u8>> {
+            Ok(read_chunk.bind(py).call1((convert::bytes(py, id),))?.extract::<PyBackedBytes>()?.to_vec())
+        });
+        read.map_err(|error| raise.send(error)).ok()
+    })
 }
 
 impl Program {
@@ -99,15 +158,8 @@ impl Program {
         read_chunk: Option<Py<PyAny>>,
     ) -> PyResult<noria_sandbox::Outcome> {
         let (raise, raised) = mpsc::channel();
-        let reader = move |id: &B256| {
-            let read_chunk = read_chunk.as_ref()?;
-            let read = Python::attach(|py| -> PyResult<Vec<u8>> {
-                Ok(read_chunk.bind(py).call1((convert::bytes(py, id),))?.extract::<PyBackedBytes>()?.to_vec())
-            });
-            read.map_err(|error| raise.send(error)).ok()
-        };
-        let folder =
-            Folder::new(manifest, Box::new(reader)).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let folder = Folder::new(manifest, chunk_reader(read_chunk, raise))
+            .map_err(|error| PyValueError::new_err(error.to_string()))?;
         let outcome = self.0.run_in_folder(input, fuel_limit, folder);
         outcome.map_err(|error| raised.try_recv().unwrap_or_else(|_| errors::machine(error)))
     }

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use noria_crypto::B256;
 
@@ -16,6 +16,7 @@ use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with}
 use crate::profile::ProfileError;
 use crate::progress::{Progress, Stage};
 use crate::unit::{Outcome, Status, Unit, folder_program, program_id};
+use crate::wasi::folder::Kept;
 use crate::wasi::{Files, Folder, Function};
 
 /// An engine with its cache of compiled code.
@@ -44,6 +45,8 @@ pub struct Program {
     /// `None` if the initial memory or a table exceeds the limit, in which case every unit ends with status 3.
     compiled: Option<Arc<dyn Compiled>>,
     files: Arc<Files>,
+    /// In an image: what its start-up left in the host, and its size in bytes.
+    image: Option<(Arc<OnceLock<Kept>>, usize)>,
 }
 
 /// An error while loading a program.
@@ -187,7 +190,7 @@ impl Sandbox {
             // module and the engine's fingerprint. Entries are never modified.
             length => Some(unsafe { self.engine.load(entry.file, length) }?),
         };
-        Ok(Program { id, compiled, files })
+        Ok(Program { id, compiled, files, image: None })
     }
 
     /// Compiles a module. Returns an empty vector if the module is too large to instantiate.
@@ -253,7 +256,7 @@ impl Program {
     /// `code` must be the unmodified output of [`Sandbox::export`].
     pub unsafe fn from_code(engine: &Wasmtime, id: B256, code: &[u8]) -> Result<Self, CompileError> {
         // SAFETY: the caller guarantees the contents.
-        Ok(Self { id, compiled: Some(unsafe { engine.load_bytes(code) }?), files: Arc::default() })
+        Ok(Self { id, compiled: Some(unsafe { engine.load_bytes(code) }?), files: Arc::default(), image: None })
     }
 
     /// Creates an instance before its unit is known. The calling thread needs the stack that [`Instance::run`] needs.
@@ -311,9 +314,37 @@ impl Program {
         self.start(&unit, None, Some(folder))
     }
 
+    /// Runs an application's start-up, the first script, in a [folder](Folder::of_app). If the script returns, the
+    /// result includes its image: a program whose units run the second script from there.
+    ///
+    /// # Errors
+    /// As [`run_in_folder`](Self::run_in_folder), also if the module does not export `turn` and `host_alloc`.
+    pub fn start_up(
+        &self,
+        unit: &Unit,
+        folder: Folder,
+        scripts: [String; 2],
+    ) -> Result<(Outcome, Option<Self>), MachineError> {
+        let compiled = self.compiled.as_ref().ok_or_else(|| MachineError::Engine("the runtime is too large".into()))?;
+        let kept = Arc::<OnceLock<Kept>>::default();
+        let (outcome, image) = compiled.start_up(unit, folder.keeping(Some(kept.clone())), scripts)?;
+        let image = image.map(|(compiled, bytes)| {
+            let bytes = bytes + kept.get().map_or(0, Kept::bytes);
+            Self { id: self.id, compiled: Some(compiled), files: Arc::default(), image: Some((kept, bytes)) }
+        });
+        Ok((outcome, image))
+    }
+
+    /// The memory that an image occupies, or 0 for another program.
+    #[must_use]
+    pub fn image_bytes(&self) -> usize {
+        self.image.as_ref().map_or(0, |(_, bytes)| *bytes)
+    }
+
     fn start(&self, unit: &Unit, listener: Option<Listener>, folder: Option<Folder>) -> Result<Outcome, MachineError> {
         // A thread that starts for this unit inherits the caller's mode.
         float_mode::check().map_err(MachineError::FloatMode)?;
+        let folder = folder.map(|folder| folder.keeping(self.image.as_ref().map(|(kept, _)| kept.clone())));
         match &self.compiled {
             Some(compiled) => compiled.run(unit, &self.files, listener, folder),
             None => Ok(Outcome { status: Status::TooLarge, output: Vec::new(), log: Vec::new(), fuel: 0 }),

@@ -14,6 +14,7 @@
 //! wall-clock time, run units in a worker process and kill it. An enclave cannot do that, so its engine alone has
 //! such checks: see [`Interrupt`].
 
+mod image;
 mod model_step;
 mod pages;
 mod recycling;
@@ -148,6 +149,9 @@ pub trait Engine: Send + Sync {
     unsafe fn load(&self, code: File, length: u64) -> Result<Arc<dyn Compiled>, CompileError>;
 }
 
+/// The outcome of a start-up, and its image with the size in bytes.
+pub type Started = (Outcome, Option<(Arc<dyn Compiled>, usize)>);
+
 /// A program that is ready to run.
 pub trait Compiled: Send + Sync {
     /// Runs a unit of this program in a fresh instance.
@@ -168,6 +172,14 @@ pub trait Compiled: Send + Sync {
     /// [`MachineError`] if this machine fails or the engine is not one of wasmtime's.
     fn prepare(&self, _files: &Arc<Files>) -> Result<Instance, MachineError> {
         Err(MachineError::Engine("only wasmtime can prepare an instance".into()))
+    }
+
+    /// Runs the first script. If it returns, the result includes a program whose units run the second from there.
+    ///
+    /// # Errors
+    /// [`MachineError`] if this machine fails or the engine cannot map memory.
+    fn start_up(&self, _unit: &Unit, _folder: Folder, _scripts: [String; 2]) -> Result<Started, MachineError> {
+        Err(MachineError::Engine("only wasmtime can keep an image".into()))
     }
 }
 

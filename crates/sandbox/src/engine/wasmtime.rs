@@ -13,16 +13,17 @@ use wasmtime::{
     OptLevel, ResourceLimiter, Store, Strategy, Trap, TypedFunc, UpdateDeadline, Val,
 };
 
+use super::image::{Entry, Image};
 use super::recycling::Recycler;
 use super::reserved::Reservations;
 use super::stack::with_guest_stack;
 use super::state::{End, MEMORY_MAX, Run, define_imports};
-use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError};
+use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError, Started};
 use crate::float_mode;
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
 use crate::progress::Progress;
-use crate::unit::{Outcome, Unit};
+use crate::unit::{Outcome, Status, Unit};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Files, Folder, Function, HOST_PARAMETERS_MAX};
 
@@ -73,7 +74,7 @@ impl Wasmtime {
         }
         // The other engines always use new pages, so that they also cross-check the recycling.
         let recycler = (self.kind == EngineKind::Wasmtime).then(Recycler::new);
-        Ok(Arc::new(Program { kind: self.kind, instance, recycler }))
+        Ok(Arc::new(Program { kind: self.kind, instance, recycler, image: None, entry: Entry::Command }))
     }
 
     fn failed(&self, error: &Error) -> CompileError {
@@ -251,7 +252,7 @@ impl ResourceLimiter for State {
 /// Unwinds guest code when the host stops the program.
 #[derive(Debug, thiserror::Error)]
 #[error("the host stopped the program")]
-struct Stopped;
+pub(super) struct Stopped;
 
 /// The engine-specific part of a host call.
 fn call(
@@ -283,6 +284,8 @@ struct Program {
     kind: EngineKind,
     instance: InstancePre<State>,
     recycler: Option<Recycler>,
+    image: Option<Image>,
+    entry: Entry,
 }
 
 impl Compiled for Program {
@@ -305,6 +308,23 @@ impl Compiled for Program {
         })
     }
 
+    fn start_up(&self, unit: &Unit, folder: Folder, scripts: [String; 2]) -> Result<Started, MachineError> {
+        if self.kind == EngineKind::Sgx {
+            return Err(MachineError::Engine("an enclave cannot keep an image".into()));
+        }
+        with_guest_stack(|| {
+            let mut used = Instance { entry: Entry::StartUp(scripts), ..self.prepare(&Arc::default())? };
+            let outcome = used.run_with(unit, None, Some(folder))?;
+            if outcome.status != Status::Ok || !matches!(used.entry, Entry::Turn(_)) {
+                return Ok((outcome, None));
+            }
+            let (image, bytes) = (Some(Image::new(used.memory())?), used.memory().len());
+            let recycler = self.recycler.as_ref().map(|_| Recycler::new());
+            let program = Self { kind: self.kind, instance: self.instance.clone(), recycler, image, entry: used.entry };
+            Ok((outcome, Some((Arc::new(program) as Arc<dyn Compiled>, bytes))))
+        })
+    }
+
     fn prepare(&self, files: &Arc<Files>) -> Result<Instance, MachineError> {
         let engine = self.instance.module().engine();
         let state = State { run: Run::idle(files), counter: None, memory: None, memory_is_due: false };
@@ -322,9 +342,13 @@ impl Compiled for Program {
         });
         let instance = self.instance.instantiate(&mut store).map_err(|error| end(Err(error), store.data_mut()));
         store.data_mut().memory = instance.as_ref().ok().and_then(|instance| instance.get_memory(&mut store, "memory"));
+        if let (Some(image), Some(memory)) = (&self.image, store.data().memory) {
+            image.map(memory, &mut store)?;
+        }
+        let (kind, entry) = (self.kind, self.entry.clone());
         match store.data_mut().run.take_failure() {
             Some(failure) => Err(failure),
-            None => Ok(Instance { kind: self.kind, store, unused: Some(instance), files: files.clone(), interrupt }),
+            None => Ok(Instance { kind, entry, store, unused: Some(instance), files: files.clone(), interrupt }),
         }
     }
 }
@@ -349,6 +373,7 @@ impl Interrupt {
 /// can spend while nobody waits.
 pub struct Instance {
     kind: EngineKind,
+    entry: Entry,
     store: Store<State>,
     /// An out-of-bounds active segment ends the program before its first instruction.
     unused: Option<Result<wasmtime::Instance, End>>,
@@ -410,8 +435,11 @@ impl Instance {
         counter.set(&mut store, Val::I64(at_start)).map_err(engine_failed)?;
         store.data_mut().counter = Some(counter);
 
-        let mut result = Ok(());
-        for name in [START_EXPORT, "_start"] {
+        let (mut result, exports) = match self.entry {
+            Entry::Command => (Ok(()), &[START_EXPORT, "_start"][..]),
+            _ => (self.entry.turn(instance, store), &[][..]),
+        };
+        for name in exports {
             let Some(Extern::Func(function)) = instance.get_export(&mut store, name) else { continue };
             let function: TypedFunc<(), ()> = function.typed(&store).map_err(engine_failed)?;
             result = function.call(&mut store, ());

@@ -26,7 +26,7 @@ pub(super) enum Descriptor {
 }
 
 /// The table of open descriptors. A new one gets the lowest free number, as POSIX requires.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Descriptors {
     open: Vec<Option<Descriptor>>,
 }

@@ -44,8 +44,8 @@ use crate::gemm::{Element, Kernel, Product};
 use descriptors::{Descriptor, Descriptors, PREOPENED};
 pub use errno::Errno;
 pub use files::{Files, FilesError};
+pub use folder::{AppInputs, Folder, InvalidManifest};
 use folder::{Call, Handle, Mount};
-pub use folder::{Folder, InvalidManifest};
 pub use functions::{Function, HOST_PARAMETERS_MAX, Type};
 pub use memory::GuestMemory;
 pub use price::Meter;
@@ -134,7 +134,8 @@ impl Host {
     #[must_use]
     pub fn with_folder(mut self, folder: Folder) -> Self {
         self.descriptors.replace(PREOPENED, Descriptor::Folder(Handle::ROOT));
-        Self { mount: Some(Mount::new(folder, &self.files)), ..self }
+        self.mount.insert(Mount::new(folder, &self.files)).resume(&mut self.descriptors);
+        self
     }
 
     /// Ends a unit that succeeded. If it has a folder, this adds the changed files to its output.
@@ -143,7 +144,10 @@ impl Host {
     /// [`Stop`] if the files exceed the output limit or the fuel, or if a chunk is unusable.
     pub fn complete(&mut self, meter: &mut Meter) -> Result<(), Stop> {
         if let Some(mount) = &mut self.mount {
-            self.output = mount.output(&self.output, meter)?;
+            self.output = match mount.app {
+                Some(_) => mount.differences(&self.output, &self.descriptors, meter)?,
+                None => mount.output(&self.output, meter)?,
+            };
         }
         Ok(())
     }
@@ -189,6 +193,12 @@ impl Host {
         }
     }
 
+    /// An application's own variables come first, so that `getenv` prefers them.
+    fn environment(&self) -> Vec<&str> {
+        let own = self.mount.iter().flat_map(|mount| &mount.app).flat_map(|app| &app.inputs.environment);
+        own.map(String::as_str).chain(ENVIRONMENT.iter().copied()).collect()
+    }
+
     fn dispatch(
         &mut self,
         function: Function,
@@ -198,6 +208,7 @@ impl Host {
     ) -> HostResult {
         meter.charge(price::CALL)?;
         if let Some(mount) = &mut self.mount {
+            mount.app.iter().for_each(|app| meter.start_clock(app.inputs.time));
             let (descriptors, random, stdout_bytes) = (&mut self.descriptors, &mut self.random, self.output.len());
             if (Call { mount, descriptors, random, stdout_bytes, memory, meter }).answer(function, arguments)? {
                 return Ok(());
@@ -208,8 +219,8 @@ impl Host {
         match function {
             Function::ArgsGet => strings(ARGUMENTS, int[0], int[1], memory, meter),
             Function::ArgsSizesGet => string_sizes(ARGUMENTS, int[0], int[1], memory),
-            Function::EnvironGet => strings(ENVIRONMENT, int[0], int[1], memory, meter),
-            Function::EnvironSizesGet => string_sizes(ENVIRONMENT, int[0], int[1], memory),
+            Function::EnvironGet => strings(&self.environment(), int[0], int[1], memory, meter),
+            Function::EnvironSizesGet => string_sizes(&self.environment(), int[0], int[1], memory),
             Function::ClockResGet => clock(int[0]).and_then(|()| Ok(memory.write(int[1], &1_u64.to_le_bytes())?)),
             Function::ClockTimeGet => {
                 clock(int[0]).and_then(|()| Ok(memory.write(int[2], &meter.now().to_le_bytes())?))

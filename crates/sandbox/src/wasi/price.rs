@@ -48,13 +48,15 @@ pub fn gemm([m, n, k]: [u64; 3], element_bytes: u64) -> u64 {
 pub struct Meter {
     used: u64,
     limit: u64,
+    /// The first time on an application's clocks.
+    start: Option<u64>,
 }
 
 impl Meter {
     /// A meter that has counted `used` of `limit`.
     #[must_use]
     pub fn new(used: u64, limit: u64) -> Self {
-        Self { used, limit }
+        Self { used, limit, start: None }
     }
 
     /// Fuel used so far. Exceeds the limit after a failed charge.
@@ -65,7 +67,16 @@ impl Meter {
 
     /// The time on every clock, in nanoseconds since 1970.
     pub(super) fn now(&self) -> u64 {
-        EPOCH_NS.saturating_add(self.used)
+        self.start.map_or(EPOCH_NS.saturating_add(self.used), |start| start.saturating_add(self.used / 16))
+    }
+
+    /// Gives an application its own time, which passes about as fast as on a real machine.
+    pub(super) fn start_clock(&mut self, time: u64) {
+        self.start = Some(time);
+    }
+
+    pub(super) fn left(&self) -> u64 {
+        self.limit.saturating_sub(self.used)
     }
 
     /// Charges `fuel`.

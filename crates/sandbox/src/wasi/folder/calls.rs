@@ -1,8 +1,10 @@
 //! The host functions of a unit with a folder. Calls on the standard streams stay with the [`Host`](crate::wasi::Host).
 
 use super::Mount;
+use super::app::App;
 use super::contents::Contents;
 use super::tree::{Area, Kind, Node, Place, directory};
+use crate::blob_id;
 use crate::wasi::descriptors::{Descriptor, Descriptors};
 use crate::wasi::files::{PATH_MAX, ROOT};
 use crate::wasi::paths::{CREATE, EXCLUSIVE, MUST_BE_DIRECTORY, RIGHT_TO_WRITE, TRUNCATE, dirent};
@@ -14,11 +16,13 @@ const RIGHT_TO_LIST: u64 = 1 << 14;
 const APPEND: u16 = 1;
 const FOLLOW: u32 = 1;
 const SYMBOLIC_LINK: u8 = 7;
+/// Maximum bytes of a write to `/dev/kdf`.
+const DERIVE_MAX: u64 = 1 << 20;
 
 /// An open node of the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::wasi) struct Handle {
-    index: usize,
+    pub(super) index: usize,
     /// In a directory: the latest serial number when its listing began.
     position: u64,
     reads: bool,
@@ -31,6 +35,19 @@ pub(in crate::wasi) struct Handle {
 impl Handle {
     pub(in crate::wasi) const ROOT: Self =
         Self { index: ROOT, position: 0, reads: true, writes: false, flags: 0, group: None };
+
+    pub(super) fn only_appends(&self) -> bool {
+        self.flags & APPEND != 0 && !self.reads
+    }
+
+    /// Moves a start-up's descriptor to a request's tree. If its file is gone, it can neither read nor write.
+    pub(super) fn reopen(&mut self, index: Option<usize>, null: Option<usize>) {
+        self.index = index.or(null).unwrap_or(ROOT);
+        self.reads &= index.is_some();
+        self.writes &= index.is_some();
+        // The request's own groups must differ from these.
+        self.group = self.group.map(|group| !group);
+    }
 }
 
 /// Everything that one host call may use.
@@ -51,7 +68,7 @@ fn type_and_size(node: &Node) -> (u8, u64) {
         Kind::Link(target) => (SYMBOLIC_LINK, target.len() as u64),
         // Callers look at the inode of an alias.
         Kind::Alias(_) => (REGULAR, 0),
-        Kind::Null | Kind::Zero | Kind::Random | Kind::Stream(_) => (DEVICE, 0),
+        Kind::Null | Kind::Zero | Kind::Random | Kind::Derive | Kind::Stream(_) => (DEVICE, 0),
     }
 }
 
@@ -69,6 +86,9 @@ impl Call<'_, '_> {
     ) -> Result<bool, Failure> {
         let int = long.map(|argument| argument as u32);
         let fd = int[0];
+        if self.mount.app.as_ref().is_some_and(App::is_starting) {
+            self.watch(function, &int, long[5])?;
+        }
         match (function, self.descriptors.get(fd)) {
             (Function::FdRenumber, descriptor) => self.renumber(descriptor?, fd, int[1])?,
             (Function::PathLink, _) => {
@@ -114,6 +134,21 @@ impl Call<'_, '_> {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// Records what a start-up learns from a call. It learns nothing from a file that it only writes.
+    fn watch(&mut self, function: Function, int: &[u32; HOST_PARAMETERS_MAX], rights: u64) -> HostResult {
+        let (tag, pointer, length) = match function {
+            Function::PathOpen if rights & (RIGHT_TO_READ | RIGHT_TO_WRITE) != RIGHT_TO_WRITE => (b'r', int[2], int[3]),
+            Function::PathOpen if int[4] & (CREATE | EXCLUSIVE) == CREATE => return Ok(()),
+            Function::PathOpen | Function::PathFilestatGet => (b's', int[2], int[3]),
+            Function::FdReaddir => (b'l', 0, 0),
+            _ => return Ok(()),
+        };
+        if let (Ok(Descriptor::Folder(start)), ..=PATH_MAX) = (self.descriptors.get(int[0]), length) {
+            self.mount.watch(tag, start.index, self.memory.bytes(pointer, length)?, self.meter)?;
+        }
+        Ok(())
     }
 
     fn answer_for(
@@ -238,12 +273,15 @@ impl Call<'_, '_> {
             flags: flags as u16,
             group: None,
         };
+        let is_read_only = tree.nodes[index].area == Area::ReadOnly;
         let descriptor = match tree.nodes[index].kind {
             Kind::Directory(_) if writes || wants(CREATE | TRUNCATE) => return Err(Errno::ISDIR.into()),
             Kind::Directory(_) => Descriptor::Folder(handle),
             _ if wants(MUST_BE_DIRECTORY) => return Err(Errno::NOTDIR.into()),
             Kind::Link(_) => return Err(Errno::LOOP.into()),
-            Kind::ProgramFile(_) if writes || wants(TRUNCATE) => return Err(Errno::ROFS.into()),
+            Kind::ProgramFile(_) | Kind::File(_) if is_read_only && (writes || wants(TRUNCATE)) => {
+                return Err(Errno::ROFS.into());
+            }
             Kind::Stream(stream) => stream,
             _ => Descriptor::Folder(handle),
         };
@@ -284,13 +322,16 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    fn stat(&mut self, index: usize, result: u32) -> Result<(), Errno> {
+    fn stat(&mut self, index: usize, result: u32) -> HostResult {
+        // SQLite refuses to write if the inode number of its path has changed since the start-up.
+        let path = if self.mount.app.is_some() { self.mount.tree.path(index, self.meter)? } else { None };
+        let hash = |path: String| blob_id(path.as_bytes())[..7].iter().fold(1, |all, byte| all << 8 | u64::from(*byte));
         let node = &self.mount.tree.nodes[index];
         let (kind, size) = type_and_size(node);
-        let mut record = filestat(index as u64 + 1, kind, size);
+        let mut record = filestat(path.map_or(index as u64 + 1, hash), kind, size);
         record[24..28].copy_from_slice(&(node.aliases + u32::from(node.parent.is_some())).to_le_bytes());
         record[40..].copy_from_slice(node.times.map(u64::to_le_bytes).as_flattened());
-        self.memory.write(result, &record)
+        Ok(self.memory.write(result, &record)?)
     }
 
     /// Sets the times of access and modification. Each has two flags: the given time, or now.
@@ -334,6 +375,7 @@ impl Call<'_, '_> {
             _ if !handle.reads => return Err(Errno::BADF.into()),
             Kind::Directory(_) => return Err(Errno::ISDIR.into()),
             Kind::Zero | Kind::Random => u64::MAX,
+            Kind::Derive => self.mount.app.as_ref().map_or(0, |app| app.key.len() as u64),
             _ => type_and_size(node).1.saturating_sub(end_of(start, 0)?),
         };
         self.memory.probe(result, 4)?;
@@ -352,6 +394,10 @@ impl Call<'_, '_> {
                 Kind::Random => {
                     self.meter.charge(price::CALL + length as u64 * price::RANDOM_BYTE)?;
                     self.random.fill(buffer);
+                }
+                Kind::Derive => {
+                    let key = self.mount.app.iter_mut().flat_map(|app| app.key.drain(..length));
+                    buffer.iter_mut().zip(key).for_each(|(byte, next)| *byte = next);
                 }
                 _ => buffer.fill(0),
             }
@@ -372,7 +418,14 @@ impl Call<'_, '_> {
         self.meter.charge(price::copy(total))?;
         let reported = u32::try_from(total).map_err(|_| Errno::INVAL)?;
         vectors.iter().try_for_each(|(at, length)| self.memory.probe(*at, *length))?;
-        let Mount { tree, chunks } = &mut *self.mount;
+        if let Kind::Derive = self.mount.tree.nodes[handle.index].kind {
+            if total > DERIVE_MAX {
+                return Err(Errno::INVAL.into());
+            }
+            let parts: Result<Vec<_>, _> = vectors.iter().map(|(at, length)| self.memory.bytes(*at, *length)).collect();
+            self.mount.derive(&parts?.concat(), self.meter)?;
+        }
+        let Mount { tree, chunks, .. } = &mut *self.mount;
         let (mut position, area) = (start, tree.nodes[handle.index].area);
         if let (Kind::File(contents), 1..) = (&tree.nodes[handle.index].kind, total) {
             position = if handle.flags & APPEND == 0 { start } else { contents.size };

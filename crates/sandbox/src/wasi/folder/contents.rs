@@ -1,6 +1,7 @@
 //! The bytes of a folder's files: chunks that are loaded on first use, and the pages that the unit wrote over them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use noria_crypto::B256;
 
@@ -18,7 +19,7 @@ pub type ChunkReader = Box<dyn FnMut(&B256) -> Option<Vec<u8>> + Send>;
 
 /// A manifest with access to its chunks.
 pub(super) struct Chunks {
-    pub(super) manifest: Manifest,
+    pub(super) manifest: Arc<Manifest>,
     /// Set when a chunk is unusable. The unit then stops and has no result.
     pub(super) failure: Option<MachineError>,
     reader: ChunkReader,
@@ -28,7 +29,7 @@ pub(super) struct Chunks {
 
 impl Chunks {
     pub(super) fn new(manifest: Manifest, reader: ChunkReader) -> Self {
-        Self { manifest, failure: None, reader, cache: VecDeque::new() }
+        Self { manifest: Arc::new(manifest), failure: None, reader, cache: VecDeque::new() }
     }
 
     /// Borrows the bytes of an entry from `offset` to the end of their chunk.
@@ -58,7 +59,7 @@ impl Chunks {
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) size: u64,
-    entry: Option<usize>,
+    pub(super) entry: Option<usize>,
     /// The length of the entry's beginning that no truncation has removed.
     kept: u64,
     pages: BTreeMap<u64, Vec<u8>>,
@@ -142,6 +143,22 @@ impl Contents {
             bytes = later;
         }
         Ok(())
+    }
+
+    /// The id of one of the file's chunks. Its bytes are empty if the entry has that chunk.
+    pub(super) fn chunk(&self, number: u64, chunks: &mut Chunks, meter: &mut Meter) -> Result<(B256, Vec<u8>), Stop> {
+        meter.charge(price::NODE)?;
+        let (start, full) = (number * chunks.manifest.chunk_bytes, (number + 1) * chunks.manifest.chunk_bytes);
+        let end = full.min(self.size);
+        let is_untouched = end <= self.kept && self.pages.range(start / PAGE..full / PAGE).next().is_none();
+        let entry = self.entry.map(|entry| &chunks.manifest.entries[entry]);
+        if let Some(entry) = entry.filter(|entry| is_untouched && end == full.min(entry.size)) {
+            return Ok((entry.chunks[number as usize], Vec::new()));
+        }
+        meter.charge(price::chunk(end - start))?;
+        let mut bytes = vec![0; (end - start) as usize];
+        self.read(start, &mut bytes, chunks, meter)?;
+        Ok((blob_id(&bytes), bytes))
     }
 
     /// Sets the size. The price of a new page covers its removal.

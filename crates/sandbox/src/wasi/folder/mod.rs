@@ -2,6 +2,7 @@
 //!
 //! The unit changes a private copy in memory. A unit without a folder runs none of this code.
 
+mod app;
 mod calls;
 mod contents;
 mod manifest;
@@ -14,6 +15,9 @@ use noria_crypto::B256;
 use super::files::{PATH_MAX, ROOT};
 use super::{Files, Meter, OUTPUT_MAX, Stop, price};
 use crate::{MachineError, blob_id};
+use app::App;
+pub(crate) use app::Kept;
+pub use app::{AppInputs, Derive};
 pub(super) use calls::{Call, Handle};
 pub use contents::ChunkReader;
 use contents::Chunks;
@@ -26,6 +30,7 @@ pub struct Folder {
     id: B256,
     manifest_bytes: u64,
     chunks: Chunks,
+    app: Option<App>,
 }
 
 impl Folder {
@@ -35,7 +40,7 @@ impl Folder {
     /// [`InvalidManifest`] if the bytes are malformed, not canonical or beyond a limit.
     pub fn new(manifest: &[u8], reader: ChunkReader) -> Result<Self, InvalidManifest> {
         let chunks = Chunks::new(Manifest::parse(manifest)?, reader);
-        Ok(Self { id: blob_id(manifest), manifest_bytes: manifest.len() as u64, chunks })
+        Ok(Self { id: blob_id(manifest), manifest_bytes: manifest.len() as u64, chunks, app: None })
     }
 
     /// Parses `manifest length (u32, big-endian) ‖ manifest ‖ each distinct chunk, in the order of first use`.
@@ -67,7 +72,7 @@ impl Folder {
             return Err(InvalidManifest("bytes follow its last chunk"));
         }
         let reader = move |chunk: &B256| Some(packed.as_ref()[places.get(chunk)?.clone()].to_vec());
-        Ok(Self { id, manifest_bytes, chunks: Chunks::new(parsed, Box::new(reader)) })
+        Ok(Self { id, manifest_bytes, chunks: Chunks::new(parsed, Box::new(reader)), app: None })
     }
 
     /// The blob id of the manifest.
@@ -79,7 +84,8 @@ impl Folder {
     /// The fuel that a unit pays before it starts.
     pub(crate) fn price(&self, program: &Files) -> u64 {
         let nodes = program.node_count() + self.chunks.manifest.nodes;
-        price::MOUNT + self.manifest_bytes * price::PATH_BYTE + nodes as u64 * price::NODE
+        let kept = self.app.as_ref().and_then(|app| app.kept.as_ref()?.get()).map_or(0, Kept::bytes);
+        price::MOUNT + kept as u64 / 4 + self.manifest_bytes * price::PATH_BYTE + nodes as u64 * price::NODE
     }
 }
 
@@ -87,11 +93,12 @@ impl Folder {
 pub(super) struct Mount {
     tree: Tree,
     chunks: Chunks,
+    pub(super) app: Option<App>,
 }
 
 impl Mount {
     pub(super) fn new(folder: Folder, program: &Files) -> Self {
-        Self { tree: Tree::new(program, &folder.chunks.manifest), chunks: folder.chunks }
+        Self { tree: Tree::new(program, &folder.chunks.manifest), chunks: folder.chunks, app: folder.app }
     }
 
     /// The bytes that share the output limit with stdout.

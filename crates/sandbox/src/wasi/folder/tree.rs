@@ -42,6 +42,8 @@ pub(super) enum Kind {
     Null,
     Zero,
     Random,
+    /// An application's `/dev/kdf`.
+    Derive,
     /// Opening it gives another descriptor of a standard stream.
     Stream(Descriptor),
 }
@@ -81,11 +83,13 @@ pub(super) struct Tree {
     /// The index of `/dev/fd`.
     descriptor_directory: Option<usize>,
     free: Vec<usize>,
-    added: usize,
+    pub(super) added: usize,
+    /// The bytes that an application's files may hold before `ENOSPC`.
+    pub(super) room: u64,
 }
 
 impl Node {
-    fn new(kind: Kind, area: Area, time: u64) -> Self {
+    pub(super) fn new(kind: Kind, area: Area, time: u64) -> Self {
         let (name, parent) = (Arc::from(""), Some(ROOT));
         Self { kind, area, name, parent, descriptors: 0, aliases: 0, times: [time; 3], serial: 0, is_added: false }
     }
@@ -130,7 +134,7 @@ impl Tree {
     /// Mounts the program's files, `/tmp`, `/dev` and the folder. The first to use a top-level name keeps it.
     pub(super) fn new(program: &Files, manifest: &Manifest) -> Self {
         let root = Node { descriptors: 1, ..Node::new(directory(), Area::Output, EPOCH_NS) };
-        let mut tree = Self { nodes: vec![root], serial: 1, ..Self::default() };
+        let mut tree = Self { nodes: vec![root], serial: 1, room: u64::MAX, ..Self::default() };
         let mut waiting = vec![(ROOT, ROOT)];
         while let Some((from, to)) = waiting.pop() {
             let files::Node::Directory { entries, .. } = program.node(from) else { continue };
@@ -186,7 +190,7 @@ impl Tree {
         })
     }
 
-    fn add(&mut self, directory: usize, name: &str, node: Node) -> usize {
+    pub(super) fn add(&mut self, directory: usize, name: &str, node: Node) -> usize {
         let index = self.free.pop().unwrap_or(self.nodes.len());
         match self.nodes.get_mut(index) {
             Some(slot) => *slot = node,
@@ -239,9 +243,22 @@ impl Tree {
         if let Kind::Link(target) = &self.nodes[self.inode(index?)].kind { Some(target) } else { None }
     }
 
-    fn entry(&self, directory: usize, name: &str) -> Option<usize> {
+    pub(super) fn entry(&self, directory: usize, name: &str) -> Option<usize> {
         let Kind::Directory(Directory { names, .. }) = &self.nodes[directory].kind else { return None };
         names.get(name).copied()
+    }
+
+    /// The relative path of a node, unless it was removed.
+    pub(super) fn path(&self, mut index: usize, meter: &mut Meter) -> Result<Option<String>, Stop> {
+        let mut names = Vec::new();
+        while index != ROOT {
+            let Node { name, parent: Some(parent), .. } = &self.nodes[index] else { return Ok(None) };
+            meter.charge(price::ENTRY + name.len() as u64 * price::PATH_BYTE)?;
+            names.push(&**name);
+            index = *parent;
+        }
+        names.reverse();
+        Ok(Some(names.join("/")))
     }
 
     /// The nodes in a directory, in the order of its listing.
@@ -319,6 +336,7 @@ impl Tree {
     pub(super) fn check_room(&self, area: Area, more: u64, stdout_bytes: usize) -> HostResult {
         let held = self.held[area as usize].saturating_add(more);
         match area {
+            Area::Output if held > self.room => Err(Errno::NOSPC.into()),
             Area::Output if held > (OUTPUT_MAX - stdout_bytes) as u64 => Err(Stop::Output.into()),
             Area::Scratch if held > SCRATCH_MAX => Err(Errno::NOSPC.into()),
             _ => Ok(()),
@@ -356,7 +374,7 @@ impl Tree {
         match node.kind {
             Kind::Alias(file) if self.nodes[file].area == Area::ReadOnly => return Err(Errno::XDEV.into()),
             Kind::Alias(file) if self.nodes[file].is_directory() => return Err(Errno::PERM.into()),
-            _ if self.added == ENTRIES_MAX => return Err(Errno::NOSPC.into()),
+            _ if self.added >= ENTRIES_MAX => return Err(Errno::NOSPC.into()),
             Kind::Alias(file) => {
                 self.nodes[file].aliases += 1;
                 self.nodes[file].times[2] = meter.now();
