@@ -188,7 +188,7 @@ impl Mount {
         let (nodes, mut found, mut next) = (&self.tree.nodes, vec![(prefix.to_owned(), top)], 0);
         while let Some(&(_, parent)) = found.get(next) {
             for child in self.tree.children(parent).filter(|child| nodes[*child].area == nodes[top].area) {
-                let path = [&found[next].0, &*nodes[child].name, if nodes[child].is_directory() { "/" } else { "" }];
+                let path = [&*found[next].0, &nodes[child].name, if nodes[child].is_directory() { "/" } else { "" }];
                 let path = path.concat();
                 meter.charge(price::NODE + path.len() as u64 * price::PATH_BYTE)?;
                 if path.len() > PATH_MAX as usize {
