@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from noria.hosting.heads import SEATS, Certificate, Change, Host, Number, Roots, Signatures, Term, Word, Write
+from noria.hosting.heads import SEATS, Certificate, Change, Head, Host, Roots, Term, Word, Write
 from noria.primitives.types import Address, Hash32, Signature
 
 RECENT_BYTES_MAX: Final = 1024 * 32
@@ -29,6 +29,11 @@ class Entry(Struct, frozen=True, array_like=True):
     certificate: Certificate
     write: Write | None = None
     recent: Annotated[bytes, Meta(max_length=RECENT_BYTES_MAX)] = b""
+
+    @property
+    def head(self) -> Head:
+        """The certificate's head."""
+        return self.certificate.head
 
 
 class Record(Struct, frozen=True):
@@ -59,8 +64,8 @@ class Note(Struct, frozen=True, array_like=True):
     """The only message between hosts: the sender's state, as a heartbeat and after each step.
 
     `head` is None if the sender has no place in `term`. `echo` repeats the receiver's `clock`, and promises
-    not to drop it soon. `write` made `head`, and a joining host also gets the `recent` stamps of `confirmed`.
-    `forward` is a write for the leader. `draw` has signatures for the draw after `draws` earlier ones.
+    not to drop it soon. `write` made `head`, and a joining host also gets the `recent` stamps.
+    `forward` is a write for the leader. `draw` is the sender's signature for the next draw.
     """
 
     term: Word
@@ -75,8 +80,7 @@ class Note(Struct, frozen=True, array_like=True):
     has_copy: bool = False
     suspects: Annotated[tuple[Host, ...], Meta(max_length=SEATS)] = ()
     changes: Annotated[tuple[Change, ...], Meta(max_length=CHANGES_MAX)] = ()
-    draws: Number = 0
-    draw: Signatures = {}
+    draw: Annotated[Signature, Meta(max_length=65)] | None = None
     probe: Probe | None = None
     proof: Word | None = None
 
@@ -139,6 +143,13 @@ class Finished:
     roots: Roots | None
     response: bytes = b""
     refusal: int = 503
+
+
+@dataclass(frozen=True, slots=True)
+class Caught:
+    """A repeated read has shown that `host` has signed a wrong response."""
+
+    host: Address
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,5 +228,5 @@ class Serve:
     is_stale: bool
 
 
-Event: TypeAlias = Tick | View | Received | Submit | Read | Finished | Proved
+Event: TypeAlias = Tick | View | Received | Submit | Read | Finished | Caught | Proved
 Action: TypeAlias = Store | Send | Run | Prove | Change | Draw | Reply | Serve

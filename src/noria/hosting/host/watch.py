@@ -1,0 +1,65 @@
+"""What a member knows of one other host in one term: its signs of life, its promise and its probes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from noria.hosting.heads import Certificate
+from noria.hosting.host.events import Note, Probe, Timing
+from noria.primitives.types import Hash32
+
+CLOCK_RATE_MIN: Final = 0.9
+"""A promise holds while the reader's clock runs at least this fast, relative to the other members'."""
+
+
+@dataclass(slots=True)
+class Watch:
+    """Every failure becomes silence: the notes of a host at fault are no sign of life.
+
+    Attributes
+    ----------
+    heard, clock
+        When the last sign of life came, and the clock in it. To echo it promises to wait out the timeout.
+    promised, counter
+        Until when the host will not drop this member, and the newest head that it has shown.
+    shown, idle_at
+        The head in its last note, and that head's counter if the host was not running a write.
+    probe, expected, probed, is_doubted
+        The open probe, its answer and its time; whether the host has left the last one unanswered.
+    question, proof
+        The host's own probe, and this member's answer.
+    """
+
+    heard: float
+    probed: float
+    is_known: bool = False
+    has_copy: bool = False
+    clock: float | None = None
+    promised: float = 0
+    counter: int = 0
+    shown: Certificate | None = None
+    idle_at: int | None = None
+    probe: Probe | None = None
+    expected: Hash32 | None = None
+    is_doubted: bool = False
+    question: Probe | None = None
+    proof: Hash32 | None = None
+
+    def observe(self, note: Note, born: float, now: float, timing: Timing) -> None:
+        """Take in a note of the same term. An echo from before `born` is another process's."""
+        counter = note.head.head.counter if note.head else -1
+        self.is_known, self.has_copy, self.shown = True, note.has_copy, note.head
+        self.counter = max(self.counter, counter)
+        self.idle_at = None if note.is_busy else counter
+        if note.head and note.echo is not None and born <= note.echo <= now:
+            self.promised = max(self.promised, note.echo + timing.silence * CLOCK_RATE_MIN)
+        if self.expected and note.proof == self.expected:
+            self.probe, self.expected, self.is_doubted = None, None, False
+        if note.probe != self.question:
+            self.question, self.proof = note.probe, None
+
+    def ask(self, probe: Probe, now: float) -> None:
+        """Replace the open probe."""
+        self.is_doubted = self.expected is not None
+        self.probe, self.expected, self.probed = probe, None, now
