@@ -26,13 +26,15 @@ async def first_success(
     failure: type[Exception],
     *,
     discard: Callable[[Result], None] = lambda _: None,
+    stagger_seconds: float | None = None,
 ) -> Result:
     """Return the first result and cancel the other attempts.
 
     Parameters
     ----------
     choices
-        The alternatives, best first. The next one starts after `STAGGER_SECONDS` or after a failure.
+        The alternatives, best first. The next one starts after a failure or after `stagger_seconds`, by
+        default `STAGGER_SECONDS`.
     attempt
         Tries one alternative within its own time limit.
     failure
@@ -58,7 +60,7 @@ async def first_success(
                 tasks.append(asyncio.create_task(attempt(choices[len(tasks)])))
                 pending.add(tasks[-1])
             done, pending = await asyncio.wait(
-                pending, timeout=STAGGER_SECONDS, return_when=asyncio.FIRST_COMPLETED
+                pending, timeout=stagger_seconds or STAGGER_SECONDS, return_when=asyncio.FIRST_COMPLETED
             )
             for task in tasks:
                 if task in done and not isinstance(task.exception(), failure):

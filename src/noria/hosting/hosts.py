@@ -1,0 +1,348 @@
+"""Finds an application's hosts on chain, sends them a request and checks their signatures."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final, TypeVar
+
+import structlog
+from msgspec.structs import replace
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.typed_data import signer_of
+from noria.hosting import messages
+from noria.hosting.heads import Certificate, Head, InvalidCertificate, Write
+from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
+from noria.hosting.hub.calls import app_id
+from noria.hosting.hub.views import App, State, read_app
+from noria.hosting.links import HostNotReached, Links
+from noria.hosting.messages import Body, Call, MalformedAppMessage, Response, Status, Visit, read_digest
+from noria.hosting.version import InvalidVersion, Update
+from noria.network.errors import RequestRefused, TransportBusy, TransportError
+from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.hashes import blake3
+from noria.primitives.staggered import AllFailed, first_success
+from noria.primitives.types import Address
+from noria.work.ids import BlobId, blob_id
+
+FRESH_SECONDS: Final = 0.5
+"""How long the chain's record and the version count as current."""
+PATIENCE_SECONDS: Final = 1.0
+"""A read then also goes to the next host."""
+SHUNNED_SECONDS: Final = 10.0
+"""A host that has failed is asked last for this long."""
+STALE_SECONDS: Final = 180
+"""The leader confirms a head each minute."""
+ANSWER_SECONDS: Final = 60.0
+CHECKED_ONE_IN: Final = 20
+CALLS_MAX: Final = 16
+"""Open requests to one application. A host refuses a peer that has many more."""
+WOULD_WRITE: Final = 409
+_KNOWN_MAX: Final = 4_096
+_AFTER_HANDLING: Final = ("it took too long", "it failed")
+"""The transport's own refusals, which do not mean that nothing has run."""
+_STALE: Final = (b"noria-stale", b"1")
+
+_T = TypeVar("_T")
+_log = structlog.get_logger(__name__)
+_checked: Final = lru_cache(256)(Certificate.checked)
+
+
+class _Failed(Exception):
+    """One host gave no usable answer. Unless it `may_have_run`, another host can take a write."""
+
+    def __init__(self, reason: object, status: int = 503, *, may_have_run: bool = True) -> None:
+        super().__init__(reason)
+        self.status, self.may_have_run = status, may_have_run
+
+
+@dataclass(slots=True)
+class _Known:
+    """What is known of one lease. `newest` is the floor of its reads."""
+
+    app: App
+    app_at: float
+    newest: Certificate | None = None
+    newest_at: float = float("-inf")
+    is_stale: bool = False
+    failed_at: dict[Address, float] = field(default_factory=dict)
+    asking: asyncio.Lock = field(default_factory=asyncio.Lock)
+    calls: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_MAX))
+
+    @property
+    def floor(self) -> int:
+        return self.newest.head.counter if self.newest else 0
+
+    def confirm(self, encoded: bytes, floor: int = 0) -> Certificate:
+        try:
+            found = _checked(encoded, self.app.lease, self.app.hosts)
+        except InvalidCertificate as error:
+            raise _Failed(error, 502 if encoded else 503) from None
+        if found.head.counter < floor:
+            raise _Failed("a host is behind")
+        if found.head.counter >= self.floor:
+            self.newest, self.newest_at = found, loop_time()
+            self.is_stale = found.head.time < time.time() - STALE_SECONDS
+        return found
+
+    def order(self, first: Address | None = None) -> list[Address]:
+        """Return the hosts at random, but members before others, and those that have just failed last."""
+        since, hosts = loop_time() - SHUNNED_SECONDS, self.app.hosts
+        members = self.newest.head.members if self.newest else hosts
+        return sorted(
+            random.sample(hosts, len(hosts)),
+            key=lambda host: (self.failed_at.get(host, since) > since, host not in members, host != first),
+        )
+
+
+class Hosts:
+    """Reaches the applications of one chain. Its methods raise `HttpError`, with words for a visitor."""
+
+    def __init__(self, links: Links) -> None:
+        self.links = links
+        self._known: dict[str, _Known] = {}
+        self._checks = BackgroundTasks("gateway", expected=(_Failed,))
+
+    async def close(self) -> None:
+        """Stop the checks in progress."""
+        await self._checks.stop()
+
+    async def version(self, name: str) -> tuple[Update, Headers]:
+        """Return the owner's order that the hosts follow, and the headers that prove it."""
+        known = await self._open(name)
+        age = loop_time() - known.newest_at
+        # While one visitor waits for the news, the others do not.
+        if age > (SHUNNED_SECONDS if known.asking.locked() else FRESH_SECONDS):
+            async with known.asking:
+                if loop_time() - known.newest_at > FRESH_SECONDS:
+                    await self._refresh(known)
+        assert known.newest is not None
+        update, proof = _version_of(known.newest.head, known.app.owner)
+        return update, [proof, _STALE] if known.is_stale else [proof]
+
+    async def visit(self, request: HttpRequest) -> HttpResponse:
+        """Return an application's checked response. A request that may have written is never repeated."""
+        known = await self._open(request.name)
+        is_read = request.method in ("GET", "HEAD")
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                await known.calls.acquire()
+        except TimeoutError:
+            raise HttpError(503, "The application has too many open requests. Try again later.") from None
+        try:
+            now, nonce = int(time.time()), secrets.token_bytes(16)
+            visit = Visit(request.encode(), now, nonce, (0, known.floor), is_read=is_read)
+            found = await self._read(known, visit) if is_read else None
+            host, answer, head = found or await self._write(known, replace(visit, is_read=False))
+        finally:
+            known.calls.release()
+        if head.refusal and not answer.signature:
+            status = 429 if head.refusal == 429 else 503
+            reason = "has used up its budget for now" if status == 429 else "took too long"
+            raise HttpError(status, f"The application {reason}. Nothing was changed.")
+        response = parse_response(answer.data, request.method)
+        response.headers.append(_proof(head, host if answer.signature else None))
+        if answer.is_stale or head.time < visit.time - STALE_SECONDS:
+            response.headers.append(_STALE)
+        return response
+
+    async def chunks(self, name: str, ids: Sequence[BlobId], caller: bytes = b"") -> dict[BlobId, bytes]:
+        """Return chunks that match their ids. Only the owner, as `caller`, gets more than a static site."""
+        known, found = await self._find(name), dict[BlobId, bytes]()
+
+        async def fetch(host: Address) -> dict[BlobId, bytes]:
+            asked = tuple(dict.fromkeys(each for each in ids if each not in found))[: messages.CHUNKS_MAX]
+            answer = await self._call(known, host, messages.GetChunks(asked), messages.Chunks, caller)
+            if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
+                raise _Failed("a host has sent a wrong file", 502)
+            return dict(zip(asked, answer.chunks, strict=False))
+
+        while len(found) < len(set(ids)):
+            found |= await self._any(known, fetch, 5 * PATIENCE_SECONDS)
+        return found
+
+    async def _find(self, name: str) -> _Known:
+        known = self._known.get(name)
+        if known is not None and loop_time() - known.app_at < FRESH_SECONDS:
+            return known
+        try:
+            app = await read_app(self.links.access, app_id(name))
+        except ChainAccessError as error:
+            raise HttpError(503, f"The chain cannot be read: {error}") from None
+        if app is None:
+            raise HttpError(404, f"No application has the name {name}.")
+        known = self._known.pop(name, None)
+        if known is None or known.app.lease != app.lease:
+            known = _Known(app, 0.0)
+        known.app, known.app_at, self._known[name] = app, loop_time(), known
+        if len(self._known) > _KNOWN_MAX:
+            del self._known[next(iter(self._known))]
+        return known
+
+    async def _open(self, name: str) -> _Known:
+        known = await self._find(name)
+        if known.app.state is not State.OPEN:
+            raise HttpError(404, f"The application {name} has closed.")
+        if known.app.is_frozen:
+            raise HttpError(402, f"The application is frozen. Anybody can run `noria app top-up {name}`.")
+        return known
+
+    async def _refresh(self, known: _Known) -> None:
+        async def ask(host: Address) -> None:
+            floor = known.floor
+            status = await self._call(known, host, messages.GetStatus(), Status, seconds=5 * PATIENCE_SECONDS)
+            known.confirm(status.confirmed, floor)
+
+        try:
+            await self._any(known, ask, PATIENCE_SECONDS / 4)
+        except HttpError:
+            if known.newest is None:
+                raise
+            known.newest_at, known.is_stale = loop_time(), True
+
+    async def _read(self, known: _Known, visit: Visit) -> tuple[Address, Response, Head] | None:
+        """Return one member's answer, or None if the request is a write."""
+        stale: list[tuple[Address, Response, Head]] = []
+
+        async def ask(host: Address) -> tuple[Address, Response, Head] | None:
+            answer = await self._call(known, host, visit, Response)
+            if answer.status == WOULD_WRITE:
+                return None
+            found = host, answer, _head_of(known, host, visit, answer)
+            if not answer.is_stale:
+                return found
+            if not stale and not limit.expired():
+                limit.reschedule(loop_time() + PATIENCE_SECONDS)
+            stale.append(found)
+            raise _Failed("stale")
+
+        try:
+            async with asyncio.timeout(None) as limit:
+                found = await self._any(known, ask, PATIENCE_SECONDS)
+        except (HttpError, TimeoutError):
+            if not stale:
+                raise
+            found = max(stale, key=lambda each: each[2].counter)
+        if found and secrets.randbelow(CHECKED_ONE_IN) == 0 and len(self._checks) < CALLS_MAX:
+            self._checks.spawn(self._check(known, visit, *found))
+        return found
+
+    async def _write(self, known: _Known, visit: Visit) -> tuple[Address, Response, Head]:
+        failure = _Failed("it has no hosts yet")
+        for host in known.order(known.newest.head.members[0] if known.newest else None):
+            try:
+                answer = await self._call(known, host, visit, Response)
+                head = _head_of(known, host, visit, answer)
+                # One host alone must not be able to pretend that a write has changed nothing.
+                if answer.signature:
+                    await self._check(known, visit, host, answer, head)
+                return host, answer, head
+            except _Failed as error:
+                known.failed_at[host], failure = loop_time(), error
+                if error.may_have_run:
+                    raise _unknown(error) from None
+        raise HttpError(503, f"No host takes the request, so nothing was changed: {failure}")
+
+    async def _check(self, known: _Known, visit: Visit, first: Address, answer: Response, head: Head) -> None:
+        """Have a second member repeat a read. Report a difference to all, and raise `_Failed`."""
+        visit, claims = replace(visit, at=head.hash, is_read=True), [answer]
+        for host in [host for host in known.order() if host != first and host in head.members]:
+            with suppress(_Failed):
+                second = await self._call(known, host, visit, Response)
+                if second.status == WOULD_WRITE:
+                    break
+                if _has_signed(host, head, visit, second):
+                    if second.data == answer.data:
+                        return
+                    claims.append(second)
+                    break
+        else:
+            raise _Failed("no second host confirms the answer")
+        _log.warning("hosts_disagree", application=known.app.name, hosts=[first.hex(), host.hex()])
+        reports = [messages.Report(visit, blake3(each.data), each.signature) for each in claims]
+        calls = (self.links.call(to, Call(known.app.name, each)) for to in head.members for each in reports)
+        await asyncio.gather(*calls, return_exceptions=True)
+        raise _Failed("two hosts disagree")
+
+    async def _any(self, known: _Known, ask: Callable[[Address], Awaitable[_T]], patience: float) -> _T:
+        async def attempt(host: Address) -> _T:
+            try:
+                return await ask(host)
+            except (_Failed, asyncio.CancelledError):
+                known.failed_at[host] = loop_time()
+                raise
+
+        try:
+            return await first_success(known.order(), attempt, _Failed, stagger_seconds=patience)
+        except AllFailed as failed:
+            statuses = {error.status for error in failed.errors if isinstance(error, _Failed)}
+            reason = str(failed) or "it has no hosts yet"
+            raise HttpError(min(statuses, default=503), f"No host answers: {reason}") from None
+
+    async def _call(
+        self,
+        known: _Known,
+        host: Address,
+        body: Body,
+        kind: type[_T],
+        caller: bytes = b"",
+        seconds: float = ANSWER_SECONDS,
+    ) -> _T:
+        try:
+            return messages.decode(await self.links.call(host, Call(known.app.name, body, caller), seconds), kind)
+        except (HostNotReached, RequestRefused, TransportBusy) as error:
+            raise _Failed(error, may_have_run=str(error).endswith(_AFTER_HANDLING)) from None
+        except (TransportError, MalformedAppMessage) as error:
+            raise _Failed(error) from None
+
+
+def _head_of(known: _Known, host: Address, visit: Visit, answer: Response) -> Head:
+    """Return the confirmed head that vouches for an answer."""
+    if answer.status:
+        reason = answer.data[:500].decode(errors="replace")
+        # Each host has a bucket of its own, so another may still answer a read.
+        if visit.is_read and answer.status not in (502, 503):
+            raise _Failed(reason, answer.status if answer.status in (402, 429) else 503)
+        if answer.status not in (402, 429, 502, 503):
+            raise _unknown(reason)
+        raise HttpError(answer.status, reason)
+    found = known.confirm(answer.confirmed, visit.floor[1])
+    if answer.signature:
+        is_signed = _has_signed(host, found.head, visit, answer)
+    else:
+        is_signed = found.answers(Write(visit.time, visit.nonce, visit.request), answer.data)
+    if not is_signed:
+        raise _Failed("a host's answer lacks its signatures", 502)
+    return found.head
+
+
+def _has_signed(host: Address, head: Head, visit: Visit, answer: Response) -> bool:
+    digest = read_digest(head.hash, visit, blake3(answer.data))
+    return not answer.status and host in head.members and signer_of(digest, answer.signature) == host
+
+
+def _unknown(reason: object) -> HttpError:
+    return HttpError(504, f"The request may have taken effect. Check before you repeat it. ({reason})")
+
+
+def _proof(head: Head, reader: Address | None = None) -> tuple[bytes, bytes]:
+    signers = ",".join(f"0x{member.hex()}" for member in head.members)
+    text = f"head=0x{head.hash.hex()}; counter={head.counter}; signers={signers}"
+    return b"noria-proof", (text + (f"; reader=0x{reader.hex()}" if reader else "")).encode()
+
+
+@lru_cache(256)
+def _version_of(head: Head, owner: Address) -> tuple[Update, tuple[bytes, bytes]]:
+    if not head.roots.update:
+        raise HttpError(503, "The owner has not yet deployed a version.")
+    with suppress(InvalidVersion):
+        if (update := Update.decode(head.roots.update)).is_from(head.lease, owner):
+            return update, _proof(head)
+    raise HttpError(502, "The hosts serve a version that the owner has not signed.")
