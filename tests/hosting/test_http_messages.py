@@ -112,7 +112,7 @@ FRAGMENTS = st.sampled_from(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=1_000)
 @given(st.lists(FRAGMENTS | st.binary(max_size=3), max_size=12), st.sampled_from(["GET", "HEAD"]))
 def test_any_output_is_refused_or_safe_to_send(fragments, method):

@@ -6,8 +6,8 @@ import asyncio
 import random
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -25,7 +25,9 @@ from noria.hosting.hub.views import App, State, read_app
 from noria.hosting.links import HostNotReached, Links
 from noria.hosting.messages import Body, Call, MalformedAppMessage, Response, Status, Visit, read_digest
 from noria.hosting.version import InvalidVersion, Update
+from noria.network.config import Budget
 from noria.network.errors import RequestRefused, TransportBusy, TransportError
+from noria.network.rate_limit import RateLimit
 from noria.primitives.background import BackgroundTasks, loop_time
 from noria.primitives.hashes import blake3
 from noria.primitives.staggered import AllFailed, first_success
@@ -42,8 +44,11 @@ STALE_SECONDS: Final = 180
 """The leader confirms a head each minute."""
 ANSWER_SECONDS: Final = 60.0
 CHECKED_ONE_IN: Final = 20
-CALLS_MAX: Final = 16
-"""Open requests to one application. A host refuses a peer that has many more."""
+QUEUE_SECONDS: Final = 20.0
+CALLS_MAX: Final = 12
+HOST_CALLS_MAX: Final = 20
+HOST_RATE: Final = Budget(700, 200)
+"""Open calls for one application and to one host, and their rate. A host refuses a few more."""
 WOULD_WRITE: Final = 409
 _KNOWN_MAX: Final = 4_096
 _AFTER_HANDLING: Final = ("it took too long", "it failed")
@@ -108,7 +113,9 @@ class Hosts:
     def __init__(self, links: Links) -> None:
         self.links = links
         self._known: dict[str, _Known] = {}
-        self._checks = BackgroundTasks("gateway", expected=(_Failed,))
+        self._slots = lru_cache(_KNOWN_MAX)(lambda _: asyncio.Semaphore(HOST_CALLS_MAX))
+        self._rate = RateLimit(HOST_RATE)
+        self._checks = BackgroundTasks("gateway", expected=(_Failed, HttpError))
 
     async def close(self) -> None:
         """Stop the checks in progress."""
@@ -131,18 +138,11 @@ class Hosts:
         """Return an application's checked response. A request that may have written is never repeated."""
         known = await self._open(request.name)
         is_read = request.method in ("GET", "HEAD")
-        try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                await known.calls.acquire()
-        except TimeoutError:
-            raise HttpError(503, "The application has too many open requests. Try again later.") from None
-        try:
+        async with _turn(known.calls):
             now, nonce = int(time.time()), secrets.token_bytes(16)
             visit = Visit(request.encode(), now, nonce, (0, known.floor), is_read=is_read)
             found = await self._read(known, visit) if is_read else None
             host, answer, head = found or await self._write(known, replace(visit, is_read=False))
-        finally:
-            known.calls.release()
         if head.refusal and not answer.signature:
             status = 429 if head.refusal == 429 else 503
             reason = "has used up its budget for now" if status == 429 else "took too long"
@@ -254,7 +254,7 @@ class Hosts:
         """Have a second member repeat a read. Report a difference to all, and raise `_Failed`."""
         visit, claims = replace(visit, at=head.hash, is_read=True), [answer]
         for host in [host for host in known.order() if host != first and host in head.members]:
-            with suppress(_Failed):
+            with suppress(_Failed, HttpError):
                 second = await self._call(known, host, visit, Response)
                 if second.status == WOULD_WRITE:
                     break
@@ -284,7 +284,7 @@ class Hosts:
         except AllFailed as failed:
             statuses = {error.status for error in failed.errors if isinstance(error, _Failed)}
             reason = str(failed) or "it has no hosts yet"
-            raise HttpError(min(statuses, default=503), f"No host answers: {reason}") from None
+            raise HttpError(min(statuses, default=503), f"No host serves the request: {reason}") from None
 
     async def _call(
         self,
@@ -296,23 +296,40 @@ class Hosts:
         seconds: float = ANSWER_SECONDS,
     ) -> _T:
         try:
-            return messages.decode(await self.links.call(host, Call(known.app.name, body, caller), seconds), kind)
+            async with _turn(self._slots(host)):
+                if not self._rate.take(host):
+                    raise TransportBusy("the gateway is busy")
+                answer = await self.links.call(host, Call(known.app.name, body, caller), seconds)
+            return messages.decode(answer, kind)
         except (HostNotReached, RequestRefused, TransportBusy) as error:
-            raise _Failed(error, may_have_run=str(error).endswith(_AFTER_HANDLING)) from None
+            status = {"402": 402, "429": 429}.get(str(error)[:3], 503)
+            raise _Failed(error, status, may_have_run=str(error).endswith(_AFTER_HANDLING)) from None
         except (TransportError, MalformedAppMessage) as error:
             raise _Failed(error) from None
+
+
+@asynccontextmanager
+async def _turn(slots: asyncio.Semaphore) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(QUEUE_SECONDS):
+            await slots.acquire()
+    except TimeoutError:
+        raise HttpError(503, "Too many requests are waiting, so nothing was changed. Try again.") from None
+    try:
+        yield
+    finally:
+        slots.release()
 
 
 def _head_of(known: _Known, host: Address, visit: Visit, answer: Response) -> Head:
     """Return the confirmed head that vouches for an answer."""
     if answer.status:
         reason = answer.data[:500].decode(errors="replace")
-        # Each host has a bucket of its own, so another may still answer a read.
-        if visit.is_read and answer.status not in (502, 503):
-            raise _Failed(reason, answer.status if answer.status in (402, 429) else 503)
-        if answer.status not in (402, 429, 502, 503):
-            raise _unknown(reason)
-        raise HttpError(answer.status, reason)
+        is_certain = answer.status in (402, 429, 502, 503)
+        # Nobody has signed this, and each host has a bucket of its own, so another may still answer a read.
+        if visit.is_read:
+            raise _Failed(reason, answer.status if is_certain else 503)
+        raise HttpError(answer.status, reason) if is_certain else _unknown(reason)
     found = known.confirm(answer.confirmed, visit.floor[1])
     if answer.signature:
         is_signed = _has_signed(host, found.head, visit, answer)

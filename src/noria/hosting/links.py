@@ -45,7 +45,7 @@ class Links:
         link, clock = self._link(miner), asyncio.get_running_loop().time
         async with link.lock:
             if link.peer in (self.transport.peer_id, *(info.peer for info in self.transport.peers())):
-                return link.peer  # type: ignore[return-value]
+                return link.peer
             link.peer = None
             if clock() >= link.next_dial:
                 try:

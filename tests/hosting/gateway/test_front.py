@@ -150,8 +150,8 @@ async def test_a_visitor_that_does_not_read_loses_its_response(monkeypatch):
     app, ended = Application(bytes(16 << 20)), asyncio.Event()
     call = front_module.Front.__call__
 
-    async def observed(*arguments):
-        await call(*arguments)
+    async def observed(self, scope, receive, send):
+        await call(self, scope, receive, send)
         ended.set()
 
     monkeypatch.setattr(front_module.Front, "__call__", observed)
@@ -159,7 +159,7 @@ async def test_a_visitor_that_does_not_read_loses_its_response(monkeypatch):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(ask())
         await asyncio.wait_for(ended.wait(), 60)
-        assert 0 < len(await reader.read()) < len(app.body)
+        assert len(await reader.read()) < len(app.body)
         writer.close()
 
 

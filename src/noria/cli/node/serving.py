@@ -9,6 +9,7 @@ from ipaddress import ip_address
 import uvloop
 
 from noria.cli.mining.enclave import notify_if_simulated
+from noria.cli.node.gateway import serving_gateway
 from noria.cli.shared.errors import bad_argument
 from noria.cli.shared.version import client_version
 from noria.node.config import NodeConfig
@@ -59,7 +60,7 @@ async def _run(config: NodeConfig, server_config: RpcConfig) -> None:
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, full.apply_blocked)
         notify_if_simulated(full.spec.simulated_enclaves)
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
-        async with RpcServer(backend, server_config) as server:
+        async with serving_gateway(full), RpcServer(backend, server_config) as server:
             full.folder.write_address(
                 rpc=server.http_url, addresses=full.transport.addresses, peer_id=full.transport.peer_id
             )

@@ -6,7 +6,6 @@ import asyncio
 import mimetypes
 import re
 from collections import OrderedDict
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import PurePosixPath
