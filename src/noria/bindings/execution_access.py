@@ -217,7 +217,10 @@ class ExecutionAccess:
         return await self._execution.submit(raws)
 
     async def _read_head(self, function: Any, *arguments: Any, **named: Any) -> Any:
-        return await self._read(function, self._execution.head.hash, *arguments, **named)
+        return await self._read(function, self._state_block().hash, *arguments, **named)
+
+    def _state_block(self) -> Header:
+        return self._execution.head
 
     async def _read(self, function: Any, *arguments: Any, **named: Any) -> Any:
         """Query the engine in a thread."""

@@ -138,6 +138,7 @@ class Status(_Message, frozen=True):
 
     ``confirmed`` is its newest confirmed head, or empty. ``versions`` are the encoded signed updates of the
     versions that it keeps, newest first. ``fuel`` is its use so far, and ``problem`` its last failure.
+    ``pending`` is a newer head that it has signed, which the others may have confirmed.
     """
 
     confirmed: _Small
@@ -146,6 +147,7 @@ class Status(_Message, frozen=True):
     state_bytes: _Number
     fuel: _Number
     problem: _Text = ""
+    pending: _Small = b""
 
 
 class Replicate(_Message, frozen=True):

@@ -76,6 +76,7 @@ from noria.work.ids import ProgramId
 from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:
+    from noria.hosting.host.service import Host
     from noria.node.services.enclave import NodeEnclave
     from noria.oracle.panel.reporter import Reporter
 
@@ -111,6 +112,8 @@ class FullNode:
         The services, available between `start` and `stop`. `miner` is `None` unless the node mines,
         `market` unless it accepts jobs, `enclave` unless it accepts confidential ones, and `oracle` unless
         it is a reporter.
+    host
+        Hosts web applications, if the miner does or did.
     native_problem
         Why a miner offers no native work although its owner consents, with the remedy; normally empty.
     programs, cache
@@ -143,6 +146,7 @@ class FullNode:
     jury: JuryService | None
     enclave: NodeEnclave | None
     oracle: Reporter | None
+    host: Host | None = None
     gateway_url: str | None = None
 
     def __init__(
@@ -397,6 +401,10 @@ class FullNode:
             from noria.node.services.oracle import start_reporter
 
             self.oracle = await start_reporter(self, account, sender)
+        if self.config.hosting or self.folder.apps.exists():
+            from noria.node.services.hosting import start_host
+
+            self.host = start_host(self, account, sender)
         return sender
 
     def _log_start(self) -> None:
@@ -500,7 +508,7 @@ class FullNode:
         """Stop signing if an earlier node with this key appears, as it can when a partition ends."""
         self._problem = await self.discovery.guard.watch(self.discovery.nodes)
         _log.error("key_in_use", reason=str(self._problem))
-        self.operations.alarm_signer = self.market = self.jury = self.enclave = self.oracle = None
+        self.operations.alarm_signer = self.market = self.jury = self.enclave = self.oracle = self.host = None
         try:
             await self.signers.aclose()
             await self.discovery.stop()

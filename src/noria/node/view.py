@@ -92,6 +92,7 @@ class NodeView:
             "miner": self.own_miner(),
             "enclave": None if node.enclave is None else node.enclave.status(),
             "native": market_view.native(node),
+            "hosting": None if node.host is None else node.host.status(),
             "oracle": oracle,
             "jury": None if node.jury is None else node.jury.status(),
             "paused": paused,

@@ -28,6 +28,7 @@ from noria.cli.mining.folder import (
     running_url,
     sole_folder,
 )
+from noria.cli.mining.leave_app import leave_app
 from noria.cli.mining.leaving import leave_registry, pay_out, send_command, why_bound
 from noria.cli.mining.options import CAPACITY_MAX
 from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
@@ -58,6 +59,7 @@ from noria.primitives.types import Address, Hash32
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
 app.command(epilog=examples("noria miner resume", "noria miner resume --config node.toml"))(resume)
+app.command("leave-app", epilog=examples("noria miner leave-app notes"))(leave_app)
 NO_METHOD: Final = -32601
 """The answer of `noria dev` to the RPC methods of a node with consensus."""
 _P = ParamSpec("_P")
@@ -257,7 +259,9 @@ def status(
     if found is None:
         raise CommandError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
     if own is not None and bytes.fromhex(own["address"][2:]) == account:
-        found["node"] = own | {name: at[name] for name in ("enclave", "jury", "paused") if at.get(name)}
+        found["node"] = own | {
+            name: at[name] for name in ("enclave", "jury", "hosting", "paused") if at.get(name)
+        }
     print(json.dumps(found, indent=2))
     _compare_price(rpc, account)
 

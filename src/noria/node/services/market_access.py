@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria._core import Header
 from noria.bindings.access import (
     MinerContact,
 )
@@ -77,6 +78,13 @@ class NodeAccess(ExecutionAccess):
                 for address in _reachable(info)
             ]
         return [address if "/p2p/" in address else f"{address}/p2p/{peer}" for address in found]
+
+
+class FinalAccess(NodeAccess):
+    """Reads contracts and accounts in the last final block."""
+
+    def _state_block(self) -> Header:
+        return self._chain.payload_at("finalized")
 
 
 def _reachable(info: PeerInfo) -> list[str]:

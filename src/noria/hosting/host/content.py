@@ -1,0 +1,151 @@
+"""The folders of one application: their uploads, their copies from other hosts, and what must be kept."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from noria.hosting.heads import Roots
+from noria.hosting.host.events import Prove
+from noria.hosting.host.store import AppStore
+from noria.hosting.machine import Position
+from noria.hosting.messages import (
+    CHUNKS_BYTES_MAX,
+    CHUNKS_MAX,
+    Body,
+    Chunks,
+    GetChunks,
+    MalformedAppMessage,
+    decode,
+)
+from noria.hosting.version import VERSION_BYTES_MAX
+from noria.network.errors import Refusal, TransportError
+from noria.primitives.background import loop_time
+from noria.primitives.hashes import blake3
+from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import MANIFEST_BYTES_MAX, MANIFEST_TAG, Folder, InvalidFolder
+from noria.work.ids import BlobId, blob_id
+
+PIN_SECONDS: Final = 3_600.0
+PINS_MAX: Final = 6
+
+
+class ChunksMissing(Exception):
+    """No other host has supplied a folder."""
+
+
+class Content:
+    """Fills a store with whole folders. `ask` calls one of the `others`, or raises `TransportError`."""
+
+    def __init__(
+        self,
+        store: AppStore,
+        others: Callable[[], Sequence[Address]],
+        ask: Callable[[Address, Body], Awaitable[bytes]],
+    ) -> None:
+        self._store, self._others, self._ask = store, others, ask
+        self._pins: dict[BlobId, float] = {}
+        self._offers: list[Folder] = []
+
+    def position(self, roots: Roots) -> Position:
+        """Return the folders of stored roots."""
+        return (
+            Position(*map(self._store.folder, folders_of(roots)), roots.start_time)
+            if roots.update
+            else Position()
+        )
+
+    async def offer(self, manifest: bytes) -> list[BlobId]:
+        """Keep a folder of the owner, and return its missing chunks. Raises `InvalidFolder`."""
+        folder = await asyncio.to_thread(Folder.parse, manifest, bytes_max=VERSION_BYTES_MAX)
+        self._offers = [folder, *(each for each in self._offers if each != folder)][:2]
+        self._pin(folder.id)
+        await self.upload([manifest])
+        return await asyncio.to_thread(self._store.missing, folder.chunks)
+
+    async def upload(self, chunks: Iterable[bytes]) -> None:
+        """Store chunks of the last two offers, or raise `Refusal`."""
+        named = {blob_id(data): data for data in chunks}
+        for chunk, data in named.items():
+            if not any(chunk == each.id or each.chunks.get(chunk) == len(data) for each in self._offers):
+                raise Refusal("a chunk belongs to no offered folder: offer it again")
+        if self._store.is_full:
+            raise Refusal("this host has no room for the upload: try again in a minute")
+        await asyncio.to_thread(self._store.save, named)
+
+    async def give(self, ids: Iterable[BlobId], *, pins: bool) -> tuple[bytes, ...]:
+        """Return the first chunks that fit into a message. If it `pins`, a manifest keeps its folder."""
+
+        def read() -> dict[BlobId, bytes]:
+            found, room = {}, CHUNKS_BYTES_MAX
+            with suppress(KeyError):
+                for chunk in ids:
+                    if (room := room - len(data := self._store.read(chunk))) < 0:
+                        break
+                    found[chunk] = data
+            return found
+
+        if not (found := await asyncio.to_thread(read)):
+            raise Refusal("this host lacks the chunk")
+        for chunk, data in found.items():
+            if pins and data.startswith(MANIFEST_TAG):
+                self._pin(chunk)
+        return tuple(found.values())
+
+    async def fetch(self, root: BlobId) -> Folder:
+        """Copy a folder's missing chunks from the other hosts. Raises `ChunksMissing` or `InvalidFolder`."""
+        if await self._copy({root: MANIFEST_BYTES_MAX}):
+            self._pin(root)
+        folder = await asyncio.to_thread(self._store.folder, root)
+        if folder.size > VERSION_BYTES_MAX:
+            raise InvalidFolder(f"a folder has at most {VERSION_BYTES_MAX:,} bytes")
+        await self._copy(folder.chunks)
+        return folder
+
+    def prove(self, task: Prove) -> Hash32 | None:
+        """Return the answer to a probe, or None if a chunk is missing. It blocks."""
+        key = task.probe.key
+        try:
+            position = self.position(task.probe.roots)
+            ids = [*position.version.chunks, *position.state.chunks]
+            return blake3(
+                key + task.host + (self._store.read(ids[int.from_bytes(key) % len(ids)]) if ids else b"")
+            )
+        except (KeyError, InvalidFolder):
+            return None
+
+    async def sweep(self, held: Iterable[BlobId]) -> None:
+        """Let go of the chunks that neither these folders nor the pinned ones use."""
+        pinned = (root for root, until in self._pins.items() if until > loop_time())
+        await asyncio.to_thread(self._store.sweep, [*held, *pinned], loop_time())
+
+    def _pin(self, root: BlobId) -> None:
+        self._pins.pop(root, None)
+        self._pins = dict([*self._pins.items(), (root, loop_time() + PIN_SECONDS)][-PINS_MAX:])
+
+    async def _copy(self, sizes_max: Mapping[BlobId, int]) -> bool:
+        """Return whether any chunk was missing."""
+        if not (wanted := await asyncio.to_thread(self._store.missing, sizes_max)):
+            return False
+        for host in self._others():
+            with suppress(TransportError, MalformedAppMessage):
+                while wanted and not self._store.is_full:
+                    ids = tuple(wanted[:CHUNKS_MAX])
+                    answer = decode(await self._ask(host, GetChunks(ids)), Chunks)
+                    got = dict(zip(ids, answer.chunks, strict=False))
+                    if not got or any(blob_id(v) != k or len(v) > sizes_max[k] for k, v in got.items()):
+                        break
+                    await asyncio.to_thread(self._store.save, got)
+                    del wanted[: len(got)]
+        if wanted:
+            raise ChunksMissing(
+                f"no other host has sent the chunk {wanted[0].hex()[:16]}, or the disk is full"
+            )
+        return True
+
+
+def folders_of(roots: Roots) -> tuple[BlobId, BlobId, BlobId]:
+    """Return the ids of the version, the state and the state of the last start-up."""
+    return BlobId(roots.version), BlobId(roots.state), BlobId(roots.start_state)

@@ -1,0 +1,359 @@
+"""Drives the rules of one application's member: its clock, disk, runs, notes and transactions."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import sqlite3
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import count
+from typing import Final, NoReturn
+
+import structlog
+
+from noria._core import MachineFailure
+from noria.hosting import machine
+from noria.hosting.heads import Certificate, Change, Roots, Write
+from noria.hosting.host import events
+from noria.hosting.host.content import ChunksMissing, Content, folders_of
+from noria.hosting.host.events import Finished, Note, Record, Reply, Run, Seats, Serve
+from noria.hosting.host.meter import Meter
+from noria.hosting.host.rules import Member
+from noria.hosting.host.store import LOG_ENTRY_BYTES_MAX, OLD_CHUNK_SECONDS, AppStore
+from noria.hosting.hub import calls
+from noria.hosting.hub.views import App
+from noria.hosting.links import Links
+from noria.hosting.messages import (
+    Body,
+    Call,
+    GetStatus,
+    MalformedAppMessage,
+    Replicate,
+    Status,
+    decode,
+    encode,
+)
+from noria.hosting.runner import Runner
+from noria.hosting.version import InvalidVersion, Update
+from noria.network.errors import TransportError
+from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import InvalidFolder
+from noria.work.ids import BlobId
+from noria.work.receipts import Status as Outcome
+
+TICK_SECONDS: Final = 0.1
+RUN_SECONDS: Final = 30.0
+SWEEP_SECONDS: Final = 20
+VERSIONS_KEPT: Final = 5
+STORAGE_ERRORS: Final = (sqlite3.Error, OSError)
+RUN_ERRORS: Final = (MachineFailure, ChunksMissing, InvalidFolder, KeyError, *STORAGE_ERRORS)
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Tools:
+    """What the replicas of one host share. `transact` sends a call unless the same one is under way."""
+
+    key: PrivateKey
+    caller: bytes
+    links: Links
+    runner: Runner
+    timing: events.Timing
+    transact: Callable[[bytes], None]
+
+
+class Replica:
+    """One application on one host. It takes part only while it `is_seated`.
+
+    Attributes
+    ----------
+    record
+        The member's record, of which everything that must be durable is.
+    payable, heads
+        The newest confirmed head that lists this host, and the heads of the last minute with their times.
+    """
+
+    def __init__(self, app: App, store: AppStore, tools: Tools) -> None:
+        self.app, self.store, self._tools = app, store, tools
+        self.is_seated, self.problem = False, ""
+        saved = store.record("member")
+        self.meter = Meter(int(store.record("fuel") or 0))
+        self.content = Content(store, self._others, self.ask)
+        self.payable: Certificate | None = None
+        self.heads: dict[Hash32, tuple[Certificate, float]] = {}
+        self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
+        self._epoch = time.time() - loop_time()
+        self._member = Member(
+            tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + loop_time()
+        )
+        self._events: asyncio.Queue[events.Event] = asyncio.Queue(64)
+        self._tickets = count()
+        self._reads: dict[int, asyncio.Future[Serve]] = {}
+        self._writes: dict[Hash32, tuple[asyncio.Future[Reply], str | None]] = {}
+        self._notes: dict[Address, deque[Note]] = {}
+        self._lines: deque[tuple[int, bytes]] = deque(maxlen=1_000)
+        self._whole = Roots()
+        """Roots of which the store has every chunk."""
+        self._staged: tuple[Roots, dict[BlobId, bytes]] | None = None
+        self._tasks = BackgroundTasks(f"application {app.name}")
+        self._remember()
+
+    async def run(self) -> NoReturn:
+        """Work until cancelled. After a storage error, the caller must make a new replica from the disk."""
+        self._tasks.spawn(self._tick())
+        self._tasks.spawn(self._tidy())
+        try:
+            while True:
+                for action in self._member.handle(await self._events.get(), self._epoch + loop_time()):
+                    await self._perform(action)
+                self._remember()
+        finally:
+            self.is_seated = False
+            await self._tasks.stop()
+            with suppress(*STORAGE_ERRORS):
+                await self._flush()
+
+    @property
+    def roots(self) -> Roots:
+        """The roots of the newest confirmed head."""
+        return self.record.confirmed.head.roots if self.record.confirmed else Roots()
+
+    @property
+    def versions(self) -> tuple[Update, ...]:
+        """The updates whose versions this host keeps, newest first."""
+        return self._versions
+
+    async def follow(self, app: App, final: App | None, *, is_seated: bool) -> None:
+        """Take the application's state in the newest block and in the final one."""
+        self.app, self.is_seated = app, is_seated
+        await self.put(events.View(_seats(app), _seats(final) if final and any(final.lease) else None))
+
+    async def put(self, event: events.Event) -> None:
+        """Pass an event to the rules."""
+        if self.is_seated:
+            await self._events.put(event)
+
+    async def read(self) -> Serve:
+        """Wait for the head at which a read runs."""
+        ticket = next(self._tickets)
+        self._reads[ticket] = answer = asyncio.get_running_loop().create_future()
+        try:
+            await self.put(events.Read(ticket))
+            return await answer
+        finally:
+            del self._reads[ticket]
+
+    async def write(self, write: Write, gateway: str | None) -> Reply:
+        """Wait for the end of a write. A second wait for the same write ends at once, without a result."""
+        if write.stamp in self._writes:
+            return Reply(write.stamp)
+        answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        self._writes[write.stamp] = answer, gateway
+        try:
+            await self.put(events.Submit(write))
+            return await answer
+        finally:
+            del self._writes[write.stamp]
+
+    async def step(
+        self, roots: Roots, write: machine.Write, gateway: str | None
+    ) -> tuple[machine.Step, bytes]:
+        """Run, meter and log a write or a read. Return its result and its response, also if it has failed."""
+        done = await machine.step(self._tools.runner, self.content.position(roots), write, self.store)
+        response = done.response
+        if done.status != Outcome.OK:
+            response = (
+                _failure(done.status) if write.request else done.log[-4096:] or done.status.name.encode()
+            )
+        self.meter.charge(done.fuel, gateway)
+        line = b"update " + done.status.name.lower().encode()
+        if write.request:
+            method, _, rest = write.request[:300].partition(b"\r")[0].partition(b" ")
+            line = b"%b %b %b" % (method, rest.partition(b" ")[0].partition(b"?")[0], response[9:12])
+        self._lines.append(
+            (write.time, (b"%b, %d fuel\n%b" % (line, done.fuel, done.log[-LOG_ENTRY_BYTES_MAX + 400 :])))
+        )
+        return done, response
+
+    async def ask(self, host: Address, body: Body, seconds: float = RUN_SECONDS) -> bytes:
+        """Call another host of the application, or raise `TransportError`."""
+        return await self._tools.links.call(host, Call(self.app.name, body, self._tools.caller), seconds)
+
+    async def statuses(self) -> list[Status]:
+        """Return the untrusted answers of the other hosts that can be reached."""
+        found = []
+        for host in self._others():
+            with suppress(TransportError, MalformedAppMessage):
+                found.append(decode(await self.ask(host, GetStatus(), self._tools.timing.silence), Status))
+        return found
+
+    # ------------------------------------------------------------ actions
+
+    async def _perform(self, action: events.Action) -> None:
+        match action:
+            case events.Store(record):
+                (whole, chunks), self._staged = self._staged or (self._whole, {}), None
+                await asyncio.to_thread(self.store.save, chunks, {"member": encode(record)})
+                self._whole = whole
+            case events.Send(host, note):
+                if host not in self._notes:
+                    self._notes[host] = deque(maxlen=8)
+                    self._tasks.spawn(self._send(host))
+                self._notes[host].append(note)
+            case Run():
+                self._tasks.spawn(self._run(action))
+            case events.Prove():
+                self._tasks.spawn(self._prove(action))
+            case Change():
+                self._tools.transact(calls.change_call(self.app.id, action))
+            case events.Draw(term, _, signatures):
+                self._tools.transact(
+                    calls.draw_call(self.app.id, [signatures[each] for each in term.members])
+                )
+            case Reply(stamp) if stamp in self._writes and not self._writes[stamp][0].done():
+                self._writes[stamp][0].set_result(action)
+            case Serve(ticket) if ticket in self._reads and not self._reads[ticket].done():
+                self._reads[ticket].set_result(action)
+
+    async def _send(self, host: Address) -> None:
+        while notes := self._notes[host]:
+            data = encode(notes.popleft())
+            with suppress(TransportError):
+                await self.ask(host, Replicate(data), self._tools.timing.silence + len(data) / 100_000)
+        del self._notes[host]
+
+    async def _prove(self, task: events.Prove) -> None:
+        await self._events.put(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
+
+    async def _run(self, run: Run) -> None:
+        finished = Finished(None)
+        try:
+            async with asyncio.timeout(RUN_SECONDS if run.may_refuse else None):
+                finished = await self._apply(run)
+        except Exception as error:
+            # The rules wait for an answer, whatever has happened.
+            self.problem = f"a write has failed on this host: {error!r}"[:300]
+            is_known = isinstance(error, RUN_ERRORS)
+            _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
+            await asyncio.sleep(TICK_SECONDS)
+        await self._events.put(finished)
+
+    async def _apply(self, run: Run) -> Finished:
+        roots, write, version, state = run.roots, run.write, None, None
+        if roots.update and roots != self._whole:
+            for root in set(folders_of(roots)):
+                await self.content.fetch(root)
+            self._whole = roots
+        if write is None or not (write.request or write.update):
+            return Finished(roots)
+        if write.update:
+            try:
+                update = Update.decode(write.update)
+            except InvalidVersion:
+                return Finished(None, refusal=400)
+            if not update.is_from(self.record.term.lease, self.app.owner):
+                return Finished(None, refusal=403)
+            if roots.update and update.number <= Update.decode(roots.update).number:
+                return Finished(None, refusal=409)
+            version = await self.content.fetch(update.root)
+            state = update.state and await self.content.fetch(update.state)
+        elif not roots.update or Update.decode(roots.update).is_static:
+            return Finished(None, refusal=405)
+        elif run.may_refuse and (self.app.is_frozen or not self.meter.allows()):
+            return Finished(None, refusal=402 if self.app.is_frozen else 429)
+        _, gateway = self._writes.get(write.stamp, (None, None))
+        request = None if write.update else write.request
+        done, response = await self.step(
+            roots, machine.Write(run.time, write.nonce, request, version, state), gateway
+        )
+        if done.status == Outcome.OK:
+            new = done.position
+            roots = Roots(
+                new.version.id, new.state.id, new.start_state.id, new.start_time, write.update or roots.update
+            )
+            self._staged = (
+                roots,
+                done.new_chunks | {each.id: each.manifest for each in (new.state, new.start_state)},
+            )
+        self.problem = ""
+        return Finished(roots, response)
+
+    # ------------------------------------------------------------ upkeep
+
+    def _others(self) -> list[Address]:
+        """Return the other hosts, with the suspects last."""
+        others = (host for host in self.app.hosts if host != self._tools.key.address)
+        return sorted(others, key=lambda host: host in self._member.suspects)
+
+    def _remember(self) -> None:
+        self.record = record = self._member.record
+        for each in filter(None, (record.entry and record.entry.certificate, record.confirmed)):
+            self.heads[each.head.hash] = each, loop_time()
+        if record.confirmed and self._tools.key.address in record.confirmed.head.members:
+            self.payable = record.confirmed
+        if self.roots.update and not (self._versions and self._versions[0].encode() == self.roots.update):
+            self._keep(Update.decode(self.roots.update))
+
+    def _keep(self, update: Update) -> None:
+        """Add a version, and forget those of another history."""
+        lease, owner = self.record.term.lease, self.app.owner
+        kept = {each.number: each for each in (*self._versions, update) if each.is_from(lease, owner)}
+        self._versions = tuple(kept[number] for number in sorted(kept, reverse=True)[:VERSIONS_KEPT])
+
+    async def _tick(self) -> None:
+        while True:
+            await self.put(events.Tick(time.time(), secrets.token_bytes(32)))
+            await asyncio.sleep(TICK_SECONDS)
+
+    async def _tidy(self) -> None:
+        for second in count(1):
+            await asyncio.sleep(1)
+            try:
+                await self._flush()
+                if second % SWEEP_SECONDS == 1 and self.roots.update:
+                    await self._sweep()
+            except RUN_ERRORS as error:
+                self.problem = f"this host cannot keep its files in order: {error!r}"[:300]
+            self.heads = {k: v for k, v in self.heads.items() if v[1] > loop_time() - OLD_CHUNK_SECONDS}
+
+    async def _flush(self) -> None:
+        records = {"fuel": b"%d" % self.meter.fuel, "versions": encode(self._versions)}
+        if self._lines or any(self.store.record(name) != value for name, value in records.items()):
+            lines = [self._lines.popleft() for _ in range(len(self._lines))]
+            await asyncio.to_thread(self.store.save, {}, records, lines)
+
+    async def _sweep(self) -> None:
+        """Delete unused chunks, and copy the older versions that this host has missed."""
+        held = (root for roots in (*self._member.held, self._whole) for root in folders_of(roots))
+        await self.content.sweep([*held, *(each.root for each in self._versions)])
+        if (
+            self.is_seated
+            and self._versions
+            and len(self._versions) < min(self._versions[0].number, VERSIONS_KEPT)
+        ):
+            for data in {data for status in await self.statuses() for data in status.versions}:
+                with suppress(InvalidVersion):
+                    update = Update.decode(data)
+                    is_missed = update not in self._versions and update.number < self._versions[0].number
+                    if is_missed and update.is_from(self.app.lease, self.app.owner):
+                        await self.content.fetch(update.root)
+                        self._keep(update)
+
+
+def _seats(app: App) -> Seats:
+    return Seats(app.term, app.hosts, app.draws, app.has_paid)
+
+
+def _failure(status: Outcome) -> bytes:
+    """Return the HTTP response for a run that has failed."""
+    code = {Outcome.OUT_OF_FUEL: 503, Outcome.OUTPUT_LIMIT: 502}.get(status, 500)
+    text = f"The application has failed ({status.name.lower().replace('_', ' ')}) and changed nothing.\n"
+    head = f"HTTP/1.1 {code} Error\r\ncontent-type: text/plain\r\ncontent-length: {len(text)}"
+    return f"{head}\r\n\r\n{text}".encode()

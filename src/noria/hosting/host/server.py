@@ -1,0 +1,207 @@
+"""Answers the calls of gateways, owners and other hosts, each within its rights and limits."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Final
+
+from noria.hosting import machine
+from noria.hosting import messages as wire
+from noria.hosting.heads import Certificate, Write, signer
+from noria.hosting.host import events
+from noria.hosting.host.replica import RUN_ERRORS, RUN_SECONDS, Replica
+from noria.hosting.hub.calls import app_id
+from noria.hosting.hub.money import BYTE_FUEL
+from noria.hosting.messages import Response, Visit
+from noria.hosting.version import Update
+from noria.network.errors import Refusal
+from noria.network.transport import Request
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+from noria.work.ids import BlobId
+
+CLOCK_SECONDS: Final = 30
+WRITE_SECONDS: Final = 40.0
+OPEN_PER_APP: Final = 64
+OPEN_PER_PEER: Final = 24
+"""Fewer than the transport allows, so that notes always pass between two hosts."""
+OPEN_PER_PEER_AND_APP: Final = 16
+FROZEN: Final = Response(b"This application's budget is used up. Its owner can top it up.", status=402)
+EXHAUSTED: Final = Response(b"This application has used its allowance for now. Try later.", status=429)
+
+
+class HostServer:
+    """Serves `replicas`, by their ids. At most `readers` reads run at once, and applications take turns."""
+
+    def __init__(
+        self, genesis_root: Hash32, key: PrivateKey, replicas: Mapping[Hash32, Replica], readers: int
+    ) -> None:
+        self._genesis_root, self._key, self._replicas = genesis_root, key, replicas
+        self._open: Counter[object] = Counter()
+        self._readers = asyncio.Semaphore(readers)
+        self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(readers))
+
+    async def answer(self, request: Request) -> bytes:
+        """Answer a call, or raise `Refusal`."""
+        try:
+            call = wire.decode(request.data, wire.Call)
+            if (replica := self._replicas.get(app_id(call.name))) is None:
+                raise Refusal("this miner does not host the application")
+            caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
+            is_owner, is_host = caller == replica.app.owner, caller in replica.app.hosts
+            if caller and is_host and isinstance(call.body, wire.Replicate):
+                await replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
+                return b""
+            # Strangers cannot take the places of the owner and the hosts.
+            with self._place(request.peer, (call.name, is_owner or is_host)):
+                found = await self._answer(replica, call.body, request.peer, is_owner, is_owner or is_host)
+            return b"" if found is None else wire.encode(found)
+        except wire.MalformedAppMessage as error:
+            raise Refusal(str(error)) from None
+        except RUN_ERRORS as error:
+            reason = (
+                str(error)
+                if isinstance(error, ValueError)
+                else "this host is too busy, or cannot read its files"
+            )
+            raise Refusal(reason) from None
+
+    @contextmanager
+    def _place(self, peer: str, app: object) -> Iterator[None]:
+        limits = {peer: OPEN_PER_PEER, app: OPEN_PER_APP, (peer, app): OPEN_PER_PEER_AND_APP}
+        if any(self._open[key] >= limit for key, limit in limits.items()):
+            raise Refusal("too many open requests: try again later")
+        self._open.update(limits.keys())
+        try:
+            yield
+        finally:
+            self._open -= Counter(limits.keys())
+
+    async def _answer(
+        self, replica: Replica, body: wire.Body, peer: str, is_owner: bool, is_trusted: bool
+    ) -> object:
+        match body:
+            case Visit():
+                response = await self._visit(replica, body, peer)
+                replica.meter.charge(0 if response.status else BYTE_FUEL * len(response.data), peer)
+                return response
+            case wire.Report():
+                return await self._check(replica, body, peer)
+            case wire.GetStatus():
+                return _status(replica)
+            case wire.GetChunks(ids) if is_trusted:
+                return wire.Chunks(await replica.content.give(ids, pins=True))
+            case wire.GetChunks(ids):
+                return wire.Chunks(await _publish(replica, ids, peer))
+            case wire.GetLogs(after) if is_trusted:
+                return wire.Logs(await asyncio.to_thread(replica.store.log, after))
+            case wire.Offer(manifest) if is_owner and replica.is_seated:
+                return wire.Missing(tuple(await replica.content.offer(manifest)))
+            case wire.Chunks(chunks) if is_owner and replica.is_seated:
+                return await replica.content.upload(chunks)
+            case wire.Install(update) if is_owner and update:
+                # The first update's nonce becomes the application's secret key.
+                return await _write(
+                    replica, Write(int(time.time()), secrets.token_bytes(16), update=update), None
+                )
+        raise Refusal(
+            "only the application's owner or its seated hosts may ask this, and only of a seated host"
+        )
+
+    async def _visit(self, replica: Replica, visit: Visit, peer: str) -> Response:
+        if not (replica.is_seated and replica.roots.update and visit.request):
+            raise Refusal("this host has no version of the application to run")
+        if Update.decode(replica.roots.update).is_static:
+            raise Refusal("a static site runs no requests")
+        if not -CLOCK_SECONDS <= time.time() - visit.time <= CLOCK_SECONDS * (3 if visit.at else 1):
+            raise Refusal(f"the clocks of the gateway and the host differ by more than {CLOCK_SECONDS} s")
+        if replica.app.is_frozen:
+            return FROZEN
+        if not (visit.is_read or visit.at):
+            leads = replica.record.term.members[0] == self._key.address
+            if leads and not replica.meter.allows(peer):
+                return EXHAUSTED
+            return await _write(replica, Write(visit.time, visit.nonce, visit.request), peer)
+        async with asyncio.timeout(RUN_SECONDS):
+            if visit.at:
+                found, is_stale = replica.heads.get(visit.at, (None,))[0], False
+            else:
+                served = await replica.read()
+                found, is_stale = served.certificate, served.is_stale
+            if found is None or (not visit.at and found.head.counter < visit.floor[1]):
+                raise Refusal("this host lacks that head")
+            return await self._read(replica, visit, peer, found, is_stale=is_stale)
+
+    async def _read(
+        self, replica: Replica, visit: Visit, peer: str, at: Certificate, *, is_stale: bool
+    ) -> Response:
+        head = at.head
+        write = machine.Write(max(visit.time, head.time), visit.nonce, visit.request)
+        async with self._turns[replica.app.name], self._readers:
+            if not replica.meter.allows(peer):
+                return EXHAUSTED
+            done, response = await replica.step(head.roots, write, peer)
+        if done.position != replica.content.position(head.roots):
+            return Response(b"This request changes the state.", status=409)
+        signature = self._key.sign(wire.read_digest(head.hash, visit, blake3(response)))
+        return Response(response, at.encode(), signature, is_stale=is_stale)
+
+    async def _check(self, replica: Replica, report: wire.Report, peer: str) -> None:
+        """Repeat a reported read, and fail the member that has signed another response."""
+        visit = report.visit
+        host = visit.at and signer(wire.read_digest(visit.at, visit, report.response), report.signature)
+        if not host or host not in replica.app.hosts:
+            raise Refusal("no host has signed this read")
+        own = await self._visit(replica, visit, peer)
+        if own.status == 409 or (own.signature and blake3(own.data) != report.response):
+            await replica.put(events.Caught(host))
+
+
+async def _write(replica: Replica, write: Write, gateway: str | None) -> Response:
+    if not (replica.is_seated and replica.record.is_active):
+        raise Refusal("this host is no member of the current term")
+    try:
+        async with asyncio.timeout(WRITE_SECONDS):
+            reply = await replica.write(write, gateway)
+    except TimeoutError:
+        reply = events.Reply(write.stamp)
+    if reply.certificate is None:
+        return Response(b"The hosts have not confirmed this request. It may still take effect.", status=504)
+    return Response(reply.response, reply.certificate.encode())
+
+
+async def _publish(replica: Replica, ids: tuple[BlobId, ...], peer: str) -> tuple[bytes, ...]:
+    """Return chunks of the current version to a stranger, if it is a static site."""
+    roots = replica.roots
+    is_public = replica.is_seated and roots.update and Update.decode(roots.update).is_static
+    site = replica.content.position(roots).version
+    if not (is_public and all(chunk == site.id or chunk in site.chunks for chunk in ids)):
+        raise Refusal("only the application's owner and its hosts get these chunks")
+    if replica.app.is_frozen or not replica.meter.allows(peer):
+        refusal = FROZEN if replica.app.is_frozen else EXHAUSTED
+        raise Refusal(f"{refusal.status} {refusal.data.decode()}")
+    chunks = await replica.content.give(ids, pins=False)
+    replica.meter.charge(BYTE_FUEL * sum(map(len, chunks)), peer)
+    return chunks
+
+
+def _status(replica: Replica) -> wire.Status:
+    confirmed, entry = replica.record.confirmed, replica.record.entry
+    pending = entry.certificate if entry else None
+    return wire.Status(
+        confirmed.encode() if confirmed else b"",
+        confirmed.head.members if confirmed else (),
+        tuple(update.encode() for update in replica.versions),
+        replica.content.position(replica.roots).state.size,
+        replica.meter.fuel,
+        replica.problem,
+        pending.encode()
+        if pending and not (confirmed and confirmed.head.counter >= pending.head.counter)
+        else b"",
+    )

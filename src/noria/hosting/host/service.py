@@ -1,0 +1,220 @@
+"""A miner's hosting: follows the chain, keeps a replica of each application, collects and deletes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+
+from noria.bindings.access import ChainAccess, ChainAccessError, Head
+from noria.bindings.sending import TransactionSender
+from noria.execution.system_contracts import HOSTING
+from noria.hosting.heads import SEATS, Certificate, InvalidCertificate
+from noria.hosting.host.events import Timing
+from noria.hosting.host.replica import STORAGE_ERRORS, Replica, Tools
+from noria.hosting.host.server import HostServer
+from noria.hosting.host.store import AppStore, delete_store
+from noria.hosting.hub import calls, views
+from noria.hosting.hub.money import DAY
+from noria.hosting.links import Links
+from noria.hosting.messages import MalformedAppMessage, caller_digest
+from noria.hosting.runner import Runner
+from noria.primitives.background import BackgroundTasks, loop_time, stop_tasks
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import ZERO_HASH, Hash32
+
+COLLECT_SECONDS: Final = 3_600
+KEEP_SECONDS: Final = 7 * DAY
+CURRENT_SECONDS: Final = 600
+"""A host deletes nothing while its node's head is older."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Host:
+    """Hosts up to `limit` applications in `folder`. With 0, it only keeps the old stores for their owners.
+
+    `final` reads the last final block. `readers` must be fewer than the runner's workers, so that writes
+    never wait for reads. `is_behind` tells whether peers have a much newer head.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        key: PrivateKey,
+        links: Links,
+        final: ChainAccess,
+        sender: TransactionSender,
+        runner: Runner,
+        *,
+        timing: Timing,
+        limit: int,
+        readers: int = 1,
+        is_behind: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._folder, self._me, self._access, self._final = folder, key.address, links.access, final
+        self._sender, self._is_behind = sender, is_behind
+        self.limit, self.problem = limit, ""
+        self.replicas: dict[Hash32, Replica] = {}
+        caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
+        self._tools = Tools(key, caller, links, runner, timing, self._transact)
+        self.answer = HostServer(links.access.genesis_root, key, self.replicas, readers).answer
+        self._tasks = BackgroundTasks("hosting")
+        self._running: dict[Hash32, asyncio.Task[None]] = {}
+        self._busy: dict[object, asyncio.Task[None]] = {}
+
+    async def run(self) -> None:
+        """Step at each new block, and at least each second, until cancelled."""
+        number = -1
+        try:
+            while True:
+                try:
+                    head = await self._access.wait_head(number, 1.0)
+                    number = head.number
+                    if not self._is_behind():
+                        await self._step(head)
+                except (ChainAccessError, *STORAGE_ERRORS) as error:
+                    self._report(str(error))
+                    await asyncio.sleep(1)
+        finally:
+            await self._tasks.stop()
+
+    def status(self) -> dict[str, Any]:
+        """Describe the host for its operator."""
+        apps = []
+        for replica in self.replicas.values():
+            confirmed = replica.record.confirmed
+            members = confirmed.head.members if confirmed else ()
+            role = "joining" if self._me not in members else "leader" if self._me == members[0] else "member"
+            apps.append({
+                "name": replica.app.name,
+                "role": role if replica.is_seated else "former",
+                "writes": confirmed.head.counter if confirmed else 0,
+                "fuel": replica.meter.fuel,
+                "problem": replica.problem or None,
+            })  # fmt: skip
+        return {"limit": self.limit, "apps": apps, "problem": self.problem or None}
+
+    async def _step(self, head: Head) -> None:
+        hosted = await views.read_hosted(self._access, self._me)
+        if await views.read_limit(self._access, self._me) != self.limit:
+            self._transact(calls.enrol_call(self.limit), "this miner cannot enrol")
+        elif len(self.replicas) >= len(hosted):
+            self.problem = ""
+        # After the limit was lowered, the applications that are already here stay.
+        stored = [Hash32(bytes.fromhex(path.stem)) for path in self._folder.glob(f"{'[0-9a-f]' * 64}.sqlite")]
+        for app in dict.fromkeys([*stored, *(hosted if self.limit else ())]):
+            try:
+                await self._follow(app, head, is_seated=app in hosted and self.limit > 0)
+            except (MalformedAppMessage, *STORAGE_ERRORS) as error:
+                self._report(f"{self._path(app)} is unusable ({error}): free disk space, or delete the file")
+
+    async def _follow(self, app_id: Hash32, head: Head, *, is_seated: bool) -> None:
+        app, tenure = (
+            await views.read_app(self._access, app_id),
+            await views.read_tenure(self._access, app_id, self._me),
+        )
+        if app is None or tenure is None:
+            return
+        final = None
+        with suppress(views.NoHosting):
+            final = await views.read_app(self._final, app_id)
+        if (replica := self.replicas.get(app_id)) is None:
+            replica = await self._open(app)
+        # To a node that replays old blocks, an earlier lease would look like a reset.
+        is_current = head.timestamp > time.time() - CURRENT_SECONDS
+        is_seated &= self._me in app.hosts and (
+            is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
+        )
+        if is_seated:
+            level = app.bucket(self._me, max(head.timestamp, int(time.time())))
+            replica.meter.follow(app.use // 3 // app.price, level // app.price, tenure.fuel, loop_time())
+            if app.can_assign(head.number):
+                self._transact(calls.assign_call(app_id), gas=calls.ASSIGN_GAS)
+        await replica.follow(app, final, is_seated=is_seated)
+        if (proof := replica.payable) is not None and proof.head.lease == tenure.lease:
+            unpaid = min(proof.head.time, tenure.left_time or head.timestamp) - tenure.rent_until
+            is_last = tenure.left_block and (unpaid > 0 or replica.meter.fuel > tenure.fuel)
+            if (
+                is_last or head.timestamp - tenure.rent_until >= COLLECT_SECONDS
+            ) and head.timestamp < proof.head.time + DAY:
+                call = calls.collect_call(app_id, proof, replica.meter.fuel)
+                self._once(("collect", app_id), lambda: self._send(call, pause=self._tools.timing.patience))
+        if tenure.left_block and final is not None and is_current:
+            self._once(("retire", app_id), lambda: self._retire(replica, final, head))
+
+    async def _open(self, app: views.App) -> Replica:
+        store = await asyncio.to_thread(AppStore, self._path(app.id))
+
+        async def run() -> None:
+            try:
+                await replica.run()
+            except STORAGE_ERRORS as error:
+                self._report(f"{self._path(app.id)} cannot be written ({error}): free disk space")
+            finally:
+                await asyncio.to_thread(store.close)
+                del self.replicas[app.id], self._running[app.id]
+
+        try:
+            self.replicas[app.id] = replica = Replica(app, store, self._tools)
+        except BaseException:
+            store.close()
+            raise
+        self._running[app.id] = self._tasks.spawn(run())
+        return replica
+
+    async def _retire(self, replica: Replica, final: views.App, head: Head) -> None:
+        """Delete a store once the seat is finally lost, and a successor has joined or a week has passed."""
+        with suppress(ChainAccessError):
+            tenure = await views.read_tenure(self._final, final.id, self._me)
+            if tenure is not None and tenure.left_block:
+                is_due = min(head.timestamp, time.time()) >= tenure.left_time + KEEP_SECONDS
+                if (is_due or await self._has_successor(replica, final)) and not replica.is_seated:
+                    # A store that is opened again meanwhile would write to a deleted file.
+                    if task := self._running.get(final.id):
+                        await stop_tasks([task])
+                    if final.id not in self.replicas:
+                        delete_store(self._path(final.id))
+                        _log.info("app_deleted", app=final.name)
+        await asyncio.sleep(self._tools.timing.silence)
+
+    async def _has_successor(self, replica: Replica, final: views.App) -> bool:
+        if final.state == views.State.OPEN and len(final.hosts) == SEATS and self._me not in final.hosts:
+            for status in await replica.statuses():
+                with suppress(InvalidCertificate):
+                    head = Certificate.checked(status.confirmed, final.lease, final.hosts).head
+                    if head.roots.update and set(head.members) == set(final.hosts):
+                        return True
+        return False
+
+    def _transact(self, call: bytes, failure: str = "", gas: int | None = None) -> None:
+        self._once(call, lambda: self._send(call, self._tools.timing.silence / 3, failure, gas))
+
+    async def _send(self, call: bytes, pause: float, failure: str = "", gas: int | None = None) -> None:
+        """Send a transaction that would succeed now. Often the other member is first, which is no failure."""
+        try:
+            await self._access.call(HOSTING, call, sender=self._me)
+            await self._sender.send_call(HOSTING, call, gas=gas)
+        except ChainAccessError as error:
+            if failure or "Hosting: " not in str(error):
+                self._report(f"{failure or 'a transaction has failed'}: {error}")
+            await asyncio.sleep(pause)
+
+    def _once(self, name: object, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Start work unless some of this name is under way."""
+        if name not in self._busy:
+            self._busy[name] = self._tasks.spawn(work())
+            self._busy[name].add_done_callback(lambda _: self._busy.pop(name))
+
+    def _path(self, app: Hash32) -> Path:
+        return self._folder / f"{app.hex()}.sqlite"
+
+    def _report(self, problem: str) -> None:
+        if problem != self.problem:
+            _log.warning("hosting_problem", reason=problem)
+        self.problem = problem

@@ -1,0 +1,62 @@
+"""Connects a host of web applications to its node."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import TYPE_CHECKING, Final
+
+from noria._core import NoriaError
+from noria.bindings.sending import TransactionSender
+from noria.hosting.host.events import Timing
+from noria.hosting.host.service import Host
+from noria.hosting.messages import app_protocol
+from noria.hosting.runner import Runner
+from noria.node.services.market_access import FinalAccess
+from noria.primitives.keys import PrivateKey
+from noria.work.runtimes import RuntimeProblem, ensure_installed
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+
+LOCAL_TIMING: Final = Timing(silence=3, vacancy=20)
+"""For a chain with slots of one second."""
+READERS_MAX: Final = 8
+
+
+def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -> Host:
+    """Start a node's host in the background. Closing the node's `signers` stops it."""
+    config = node.config
+    readers = min(config.job_workers or len(os.sched_getaffinity(0)), READERS_MAX)
+    runner = Runner(readers + 1, cache=node.cache)
+    node.signers.push_async_callback(runner.close)
+    host = Host(
+        node.folder.apps,
+        account,
+        node.links,
+        FinalAccess(node.chain, node.transport),
+        sender,
+        runner,
+        timing=LOCAL_TIMING if node.spec.parameters.slot_seconds == 1 else Timing(),
+        limit=config.hosting_apps if config.hosting else 0,
+        readers=readers,
+        is_behind=lambda: node.sync.is_far_behind,
+    )
+
+    async def run() -> None:
+        # The folder tells a later start without hosting to withdraw the offer.
+        try:
+            node.folder.apps.mkdir(mode=0o700, exist_ok=True)
+            if config.hosting:
+                host.problem = "it offers hosting once Python is compiled"
+                await asyncio.to_thread(ensure_installed)
+                await runner.prepare()
+        except (RuntimeProblem, NoriaError, OSError) as error:
+            host.problem = f"this miner hosts nothing: {error}"
+            return
+        await host.run()
+
+    node.links.local = host.answer
+    node.transport.serve(app_protocol(node.access.genesis_root).name, host.answer)
+    node.spawn_signer("hosting", run())
+    return host
