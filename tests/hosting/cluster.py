@@ -124,7 +124,8 @@ async def hosting_cluster(
     folder: Path, miners: int = 3, timing: Timing = PATIENT, **fields
 ) -> AsyncIterator[Cluster]:
     """Run a host for each miner. They share one runner."""
-    async with hosting_chain(folder / "chain", miners, timestamp=int(time.time()), **fields) as chain:
+    async with hosting_chain(folder / "chain", miners, **fields) as chain:
+        await chain.advance(int(time.time()) - chain.now())
         cluster = Cluster(folder, chain, Runner(2), timing)
         try:
             for miner in chain.miners:

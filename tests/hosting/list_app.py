@@ -23,7 +23,7 @@ def version_of(files: Mapping[str, bytes], kind: str) -> tuple[Folder, Callable[
 
 
 def list_app(extra: bytes = b"") -> tuple[Folder, Callable[[bytes], bytes]]:
-    """POST appends the request's last four bytes to a file. POST and GET return the file, and DELETE traps."""
+    """POST appends its last four bytes to a file. POST and GET return the file, and DELETE traps."""
 
     def load(at: int) -> bytes:
         return const(at) + b"\x28\x02\0"
