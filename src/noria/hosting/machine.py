@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from noria.hosting.runner import App, Chunks, Ran, Runner, keyed_seed, state_of
+from noria.hosting.runner import App, Chunks, Ran, Runner
+from noria.hosting.state import keyed_seed, state_of
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import Folder
 from noria.work.ids import BlobId

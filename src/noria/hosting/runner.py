@@ -1,29 +1,41 @@
-"""Runs applications' start-ups and requests."""
+"""Runs applications' start-ups and requests in worker processes, which keep their images."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+import socket
+import subprocess
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
-from noria import _core
-from noria.hosting import version as versions
-from noria.primitives import rlp
-from noria.primitives.hashes import blake3
-from noria.work.files.manifest import Entry, Folder
-from noria.work.files.output import split_output
+from noria._core import MachineFailure
+from noria.hosting.state import STATE_BYTES_MAX, state_of
+from noria.hosting.worker import APPS_KEPT, PREPARE, REQUEST_FUEL, SERVE, START, START_FUEL
+from noria.primitives.types import Hash32
+from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
-from noria.work.functions import capture
 from noria.work.ids import BlobId, blob_id
+from noria.work.pool import channel
+from noria.work.pool.channel import HEADER, Frame
+from noria.work.pool.handle import WorkerSettings, start_worker
 from noria.work.receipts import Status
-from noria.work.runtimes import installed
+from noria.work.workers import MEMORY_BYTES
 
-REQUEST_FUEL: Final = 10**10
-START_FUEL: Final = 2 * 10**11
-STATE_BYTES_MAX: Final = 256 << 20
-RESPONSE_BYTES_MAX: Final = 16 << 20
+__all__ = ["REQUEST_FUEL", "START_FUEL", "STATE_BYTES_MAX", "App", "Chunks", "Ran", "Runner", "state_of"]
+
+IMAGES_BYTES: Final = 1 << 30
+WALL_SECONDS: Final = 1800.0
+"""Fuel bounds every run, so this only detects a hung machine. It covers a compilation."""
+
+_CODE: Final = (
+    "import sys; sys.path.insert(0, sys.argv.pop(1)); from noria.hosting.worker import main; main({})"
+)
+
+OnProgress = Callable[[str, int, int], None]
+"""Receives the stage of a compilation, and the numbers of finished and of all functions."""
 
 
 class Chunks(Protocol):
@@ -55,68 +67,150 @@ class Ran:
     needs_start: bool = False
 
 
-def state_of(entries: Iterable[Entry], key: bytes) -> Folder:
-    """Return a state, or raise `InvalidFolder`."""
-    return Folder(entries, versions.CHUNK_BYTES, key, bytes_max=STATE_BYTES_MAX)
+class _Process:
+    """One worker. `served` names the applications whose images it probably has."""
 
+    def __init__(self, settings: WorkerSettings, images_bytes: int) -> None:
+        self.socket, theirs = socket.socketpair()
+        self.socket.setblocking(False)
+        self.served: deque[bytes] = deque(maxlen=APPS_KEPT)
+        with theirs:
+            code = ("-c", _CODE.format(images_bytes))
+            self.process = start_worker(settings, theirs.fileno(), subprocess.DEVNULL, code)
 
-def keyed_seed(state: Folder, time: int, *parts: bytes) -> bytes:
-    """Return a seed that only those can predict who know the state's salt."""
-    return blake3(b"noria/app-seed/1" + rlp.encode([state.salt, state.id, time.to_bytes(8), *parts]))
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    async def send(self, frame: Frame) -> None:
+        message = b"".join((HEADER.pack(*frame[:5], *map(len, frame[5:])), *frame[5:]))
+        await asyncio.get_running_loop().sock_sendall(self.socket, message)
+
+    async def receive(self) -> Frame:
+        kind, status, number, other, seconds, *lengths = HEADER.unpack(await self._read(HEADER.size))
+        return Frame(kind, status, number, other, seconds, *[await self._read(length) for length in lengths])
+
+    async def _read(self, length: int) -> bytes:
+        if length > channel.PART_BYTES_MAX:
+            raise ConnectionError("it sent an invalid message")
+        rest = data = memoryview(bytearray(length))
+        while rest:
+            count = await asyncio.get_running_loop().sock_recv_into(self.socket, rest)
+            if not count:
+                raise ConnectionError("it has ended, perhaps for lack of memory")
+            rest = rest[count:]
+        return bytes(data)
 
 
 class Runner:
-    """Runs applications on one event loop."""
+    """Runs applications for one event loop. Each of its `workers` keeps `images_bytes` of images.
 
-    def __init__(self, workers: int = 2, *, cache: Path | None = None) -> None:
-        self._sandbox = _core.Sandbox(cache or compiled_folder())
-        self._python: _core.Program | None = None
+    A method raises `MachineFailure` if this machine has no result, and passes on the errors of `Chunks`.
+    Cancelling a run ends its worker, whose images must then be rebuilt.
+    """
 
-    async def prepare(self, progress: Callable[[str, int, int], None] | None = None) -> None:
-        """Compile Python for applications, unless this machine has done so."""
+    def __init__(
+        self, workers: int = 2, *, cache: Path | None = None, images_bytes: int = IMAGES_BYTES
+    ) -> None:
+        settings = WorkerSettings(cache or compiled_folder(), "wasmtime", MEMORY_BYTES, 0, 0)
+        self._new = lambda: _Process(settings, images_bytes)
+        self._turns = asyncio.Semaphore(workers)
+        self._idle: list[_Process] = []
+        self._busy: set[_Process] = set()
+        self._is_closed = False
+
+    async def prepare(self, progress: OnProgress | None = None) -> None:
+        """Compile Python for applications, unless this machine has done so. The runtime must be installed."""
+        await self._ask(Frame(channel.RUN, PREPARE), {}, None, progress)
 
     async def close(self) -> None:
-        """End the workers."""
+        """End the workers. Their runs fail."""
+        self._is_closed = True
+        for worker in (*self._idle, *self._busy):
+            worker.kill()
+        while self._idle:
+            self._idle.pop().socket.close()
 
     async def start(self, app: App, chunks: Chunks) -> Ran:
-        """Run a start-up."""
-        if versions.Settings.of(app.version, chunks.read).kind != "python":
-            return Ran(app.start_state)
-        return await asyncio.to_thread(self._run, app, app.start_state, None, chunks)
+        """Run a start-up. An invalid version gives a failed run."""
+        return await self._run(START, app, app.start_state, b"", app.start_time, b"", chunks)
 
     async def run(
         self, app: App, state: Folder, request: bytes, time: int, seed: bytes, chunks: Chunks
     ) -> Ran:
-        """Answer a request."""
-        return await asyncio.to_thread(self._run, app, state, request, chunks)
+        """Answer a request. The worker first repeats the start-up if it lacks the image."""
+        return await self._run(SERVE, app, state, request, time, seed, chunks)
 
-    def _run(self, app: App, state: Folder, request: bytes | None, chunks: Chunks) -> Ran:
-        files = {entry.path: entry for entry in (*app.version.entries, *state.entries)}
-        parents = {path[: at + 1] for path in files for at, letter in enumerate(path[:-1]) if letter == "/"}
-        folder = Folder((entry for entry in files.values() if entry.path not in parents), state.chunk_bytes)
-        if versions.Settings.of(app.version, chunks.read).kind == "wasi":
-            program = self._sandbox.load(versions.read_file(app.version, versions.PROGRAM, chunks.read))
-            data = request or b""
-        else:
-            program = self._python = self._python or self._sandbox.load(installed().path.read_bytes())
-            stdin = f"open('/tmp/in', 'wb', 0).write({request!r})\nos.close(0)\n"
-            stdin += "os.open('/tmp/in', os.O_RDONLY)\n"
-            serve = "" if request is None else stdin + versions.SERVE
-            script = f"{versions.START}\nimport os\n{serve}\nos._exit(0)"
-            data = capture(exec).call([script, {"__name__": "__main__"}]).archive
-        outcome = program.run(data, START_FUEL, folder=folder.manifest, read_chunk=chunks.read)
-        if outcome.status or outcome.output[4:].startswith(b"NoriaRe"):
-            return Ran(
-                state, Status(outcome.status or 1), log=outcome.log + outcome.output, fuel=outcome.fuel
-            )
-        response, changed = split_output(outcome.output)
-        entries, new = {entry.path: entry for entry in state.entries}, {}
-        for path, content in changed.items():
-            pieces = [
-                content[at : at + state.chunk_bytes] for at in range(0, len(content), state.chunk_bytes)
-            ]
-            entries[path] = Entry(path, len(content), tuple(map(blob_id, pieces)))
-            new |= dict(zip(entries[path].chunks, pieces, strict=True))
-        return Ran(
-            state_of(entries.values(), state.salt), Status.OK, response, new, outcome.log, outcome.fuel
+    async def _run(
+        self, task: int, app: App, state: Folder, request: bytes, time: int, seed: bytes, chunks: Chunks
+    ) -> Ran:
+        parts = app.version.id + app.start_state.id, state.id + seed, request
+        manifests = {bytes(folder.id): folder.manifest for folder in (app.version, app.start_state, state)}
+        done, new = await self._ask(
+            Frame(channel.RUN, task, time, app.start_time, 0, *parts), manifests, chunks
         )
+        if done.status != Status.OK:
+            return Ran(state, Status(done.status), log=done.second, fuel=done.number)
+        state = Folder.parse(done.third, bytes_max=STATE_BYTES_MAX) if done.third else state
+        return Ran(state, Status.OK, done.first, new, done.second, done.number, bool(done.other))
+
+    async def _ask(
+        self,
+        order: Frame,
+        manifests: dict[bytes, bytes],
+        chunks: Chunks | None,
+        progress: OnProgress | None = None,
+    ) -> tuple[Frame, dict[BlobId, bytes]]:
+        new: dict[BlobId, bytes] = {}
+        unreadable: Exception | None = None
+        async with self._turns:
+            worker, is_sound = self._take(order.first), False
+            try:
+                async with asyncio.timeout(WALL_SECONDS):
+                    await worker.send(order)
+                    while (frame := await worker.receive()).kind in _UNFINISHED:
+                        if frame.kind == channel.OUTPUT:
+                            new[blob_id(frame.first)] = frame.first
+                        elif frame.kind == channel.NO_CHUNK and chunks is not None:
+                            try:
+                                data = manifests.get(frame.first) or chunks.read(BlobId(Hash32(frame.first)))
+                            except Exception as error:
+                                data, unreadable = b"", error
+                            await worker.send(Frame(channel.OUTPUT, first=data))
+                        elif progress is not None:
+                            progress(frame.first.decode(), frame.number, frame.other)
+                # A compilation leaves a worker large.
+                is_sound = (frame.kind == channel.DONE or unreadable is not None) and order.status != PREPARE
+            except OSError as error:
+                raise MachineFailure(f"an application's worker failed: {str(error) or 'it hangs'}") from None
+            finally:
+                self._busy.remove(worker)
+                if is_sound and not self._is_closed:
+                    self._idle.append(worker)
+                else:
+                    worker.kill()
+                    worker.socket.close()
+        if frame.kind != channel.DONE:
+            raise unreadable or MachineFailure(frame.second.decode(errors="replace"))
+        return frame, new
+
+    def _take(self, app: bytes) -> _Process:
+        """Take an idle worker, preferably one that has the image."""
+        if self._is_closed:
+            raise MachineFailure("the runner of applications is closed")
+        for dead in [worker for worker in self._idle if worker.process.poll() is not None]:
+            self._idle.remove(dead)
+            dead.socket.close()
+        try:
+            self._idle = self._idle or [self._new()]
+        except OSError as error:
+            raise MachineFailure(f"an application's worker cannot start: {error}") from None
+        worker = max(reversed(self._idle), key=lambda worker: app in worker.served)
+        self._idle.remove(worker)
+        self._busy.add(worker)
+        if app not in worker.served:
+            worker.served.append(app)
+        return worker
+
+
+_UNFINISHED: Final = (channel.OUTPUT, channel.NO_CHUNK, channel.PROGRESS)

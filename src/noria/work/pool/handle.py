@@ -194,7 +194,7 @@ class WorkerProcess:
                 undo.enter_context(theirs)
                 undo.callback(ours.close)
                 self._stderr = undo.enter_context(tempfile.TemporaryFile())
-                self._process = _start(settings, theirs.fileno(), self._stderr)
+                self._process = start_worker(settings, theirs.fileno(), self._stderr)
             except OSError as error:
                 raise WorkerLost(f"a worker cannot be started: {error}") from None
             undo.pop_all()
@@ -351,8 +351,13 @@ def _pass_on(unit: UnitOrder, part: Frame) -> None:
             raise ListenerFailed(error) from None
 
 
-def _start(settings: WorkerSettings, descriptor: int, stderr: IO[bytes]) -> subprocess.Popen[bytes]:
-    """Start a worker process."""
+def start_worker(
+    settings: WorkerSettings,
+    descriptor: int,
+    stderr: IO[bytes] | int,
+    code: tuple[str, ...] = ("-S", "-c", START),
+) -> subprocess.Popen[bytes]:
+    """Start a worker process. `code` is the interpreter's arguments."""
     root = Path(noria.__file__).resolve().parent.parent
     arguments = (
         *(root, descriptor, os.getpid(), settings.cache, settings.engine),
@@ -360,7 +365,7 @@ def _start(settings: WorkerSettings, descriptor: int, stderr: IO[bytes]) -> subp
     )
     return subprocess.Popen(
         # Isolated mode without site packages starts faster and skips the user's start-up hooks.
-        [sys.executable, "-I", "-S", "-c", START, *map(str, arguments)],
+        [sys.executable, "-I", *code, *map(str, arguments)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=stderr,

@@ -41,8 +41,8 @@ class _Missing(Exception):
     """The module's file or a blob is missing or wrong."""
 
 
-def main() -> None:
-    """Serve a pool. `WorkerProcess` supplies the command-line arguments."""
+def main(kind: type[Worker] | None = None) -> None:
+    """Serve a pool with a `Worker` of some `kind`. `start_worker` supplies the command-line arguments."""
     descriptor, pool, cache, engine, memory_bytes, compiler_bytes = sys.argv[1:]
     # The pool handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -53,7 +53,8 @@ def main() -> None:
     def serve() -> None:
         threading.stack_size(0)
         try:
-            _Worker(Channel(int(descriptor)), cache, engine, int(memory_bytes), int(compiler_bytes)).serve()
+            limits = int(memory_bytes), int(compiler_bytes)
+            (kind or Worker)(Channel(int(descriptor)), cache, engine, *limits).serve()
         except ChannelClosed:
             os._exit(0)
         except BaseException as error:
@@ -79,7 +80,7 @@ def _end_with_pool(descriptor: int, pool: int) -> None:
     os._exit(0)
 
 
-class _Worker:
+class Worker:
     """A worker's engine and loaded programs."""
 
     def __init__(
@@ -111,6 +112,7 @@ class _Worker:
             self.answer(self.channel.receive())
 
     def answer(self, request: Frame) -> None:
+        """Answer one request."""
         if request.kind == messages.FOLDER:
             # Only the process that started this one writes to the channel.
             self.manifest, self.places = request.first, marshal.loads(request.second)
@@ -118,6 +120,7 @@ class _Worker:
             self.channel.send(_attempt(self.run, request))
 
     def start(self) -> None:
+        """Start the engine, unless it runs."""
         if self.sandbox is None:
             self.sandbox = _core.Sandbox(self.cache, self.engine)
 
@@ -150,11 +153,13 @@ class _Worker:
         return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
 
     def read_chunk(self, chunk: bytes) -> bytes:
+        """Read a chunk of the latest folder."""
         if chunk not in self.places:
             raise UnreadableChunk(chunk, "it is missing")
         return read_chunk(chunk, *self.places[chunk])
 
     def send_output(self, offset: int, data: bytes, fuel: int) -> None:
+        """Pass on a part of a streaming unit's output."""
         self.channel.send(Frame(messages.OUTPUT, 0, fuel, offset, first=data))
 
     def load(self, program_id: bytes, path: str, blobs: str) -> tuple[_core.Program, bool]:

@@ -1,0 +1,175 @@
+"""The process that runs applications and keeps their images. `noria.hosting.runner` starts it."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from typing import Final
+
+from noria import _core
+from noria.hosting import version as versions
+from noria.hosting.kdf import derive
+from noria.hosting.state import STATE_BYTES_MAX, Output, keyed_seed
+from noria.work.files.manifest import Folder, InvalidFolder
+from noria.work.ids import blob_id
+from noria.work.pool import channel, process
+from noria.work.pool.channel import Frame
+from noria.work.receipts import Status
+from noria.work.runtimes import installed
+
+REQUEST_FUEL: Final = 10**10
+START_FUEL: Final = 2 * 10**11
+CHANGED_BYTES_MAX: Final = 16 << 20
+RESPONSE_BYTES_MAX: Final = 16 << 20
+CHUNKS_KEPT: Final = 1024
+APPS_KEPT: Final = 64
+
+PREPARE, START, SERVE = range(3)
+"""The ``status`` of a `RUN`. ``number`` is its time, and ``other`` the start-up's. Parts: the ids of the
+version and the start state; the state's id and the seed; the request.
+
+The worker asks for each chunk and manifest with `NO_CHUNK`, and sends each new chunk as `OUTPUT`. In
+`DONE`, ``other`` is 1 if a new start-up is due, and the third part is the new manifest, if any."""
+
+_EXPORTS: Final = b"\x06memory\x02\x00\x06_start\x00\xef\x59"
+_ADDED: Final = b"\x04turn\x00\x39\x0ahost_alloc\x00\xfb\x28"
+"""The pinned module's exports, and its functions 57 and 5243."""
+
+
+@dataclass(slots=True)
+class _App:
+    version: Folder
+    state: Folder
+    """The latest state, which saves parsing it again."""
+    environment: list[str]
+    program: _core.Program | None = None
+    start: Output | None = None
+    size: int = 0
+
+
+class _Worker(process.Worker):
+    images_bytes_max: int
+
+    def serve(self) -> None:
+        self.python: _core.Program | None = None
+        self.apps: OrderedDict[tuple[bytes, int], _App] = OrderedDict()
+        self.chunk = lru_cache(CHUNKS_KEPT)(self.fetch)
+        super().serve()
+
+    def fetch(self, _app: bytes, chunk: bytes) -> bytes:
+        """Ask the runner for a chunk. The cache's key includes the application, so tenants share none."""
+        self.channel.send(Frame(channel.NO_CHUNK, first=chunk))
+        data = self.channel.receive().first
+        if blob_id(data) != chunk:
+            raise _core.MachineFailure(f"the application's chunk {chunk.hex()} is missing or damaged")
+        return data
+
+    def folder(self, root: bytes) -> Folder:
+        return Folder.parse(self.fetch(b"", root), bytes_max=STATE_BYTES_MAX)
+
+    def runtime(self) -> _core.Program:
+        """Return a copy of the pinned Python that also exports ``turn`` and ``host_alloc``."""
+        if self.python is None:
+            old, new = bytes((7, 1 + len(_EXPORTS), 2)), bytes((7, 1 + len(_EXPORTS + _ADDED), 4))
+            module = installed().path.read_bytes().replace(old + _EXPORTS, new + _EXPORTS + _ADDED, 1)
+            self.python = self.compile(module, "")
+        return self.python
+
+    def run(self, request: Frame) -> Frame:
+        self.start()
+        if request.status == PREPARE:
+            self.runtime()
+            return Frame(channel.DONE)
+        key = request.first, request.other
+        if request.status == START or key not in self.apps:
+            try:
+                app, started = self.start_up(request)
+            except (versions.InvalidVersion, InvalidFolder, _core.InvalidProgram, _core.BlobMissing) as error:
+                return Frame(channel.DONE, Status.FAILED, second=str(error.args[-1]).encode(errors="replace"))
+            if started.status != Status.OK:
+                return started
+            self.keep(key, app)
+            if request.status == START:
+                return started
+        self.apps.move_to_end(key)
+        app, root, seed = self.apps[key], request.second[:32], request.second[32:]
+        if app.state.id != root:
+            app.state = self.folder(root)
+        return self.turn(app, request, request.number, seed)
+
+    def keep(self, key: tuple[bytes, int], app: _App) -> None:
+        """Keep an image. An application has at most two, so that its start-ups cannot evict all others."""
+        self.apps.pop(key, None)
+        for old in [old for old, other in self.apps.items() if other.state.salt == app.state.salt][:-1]:
+            del self.apps[old]
+        room = self.images_bytes_max - app.size
+        while self.apps and (len(self.apps) == APPS_KEPT or sum(a.size for a in self.apps.values()) > room):
+            self.apps.popitem(last=False)
+        self.apps[key] = app
+
+    def start_up(self, request: Frame) -> tuple[_App, Frame]:
+        version, state = self.folder(request.first[:32]), self.folder(request.first[32:])
+        if {version.chunk_bytes, state.chunk_bytes} != {versions.CHUNK_BYTES}:
+            raise versions.InvalidVersion("an application's chunks have 64 KiB; pack it with `noria deploy`")
+        read = partial(self.chunk, request.first)
+        settings = versions.Settings.of(version, read)
+        app = _App(version, state, [f"{name}={value}" for name, value in settings.variables.items()])
+        if settings.kind == "python":
+            app.program = self.runtime()
+            seed = keyed_seed(state, request.other, b"start", version.id)
+            return app, self.turn(app, request, request.other, seed, (versions.START, versions.SERVE))
+        if settings.kind == "wasi":
+            module = versions.read_file(version, versions.PROGRAM, read)
+            app.program, app.size = self.compile(module, ""), 4 * len(module)
+        return app, Frame(channel.DONE)
+
+    def turn(
+        self, app: _App, request: Frame, time: int, seed: bytes, scripts: tuple[str, str] | None = None
+    ) -> Frame:
+        """Run a request, or a start-up if there are `scripts`."""
+        if app.program is None:
+            return Frame(channel.DONE, Status.FAILED, second=b"a static site runs no requests")
+        read = partial(self.chunk, request.first)
+        outcome, image = app.program.run_app(
+            b"" if scripts else request.third,
+            START_FUEL if scripts else REQUEST_FUEL,
+            seed=seed,
+            manifests=(app.version.manifest, app.state.manifest),
+            times=(min(request.other, 1 << 33) * 10**9, min(time, 1 << 33) * 10**9),
+            room=min(CHANGED_BYTES_MAX, STATE_BYTES_MAX - app.state.size),
+            environment=app.environment,
+            read_chunk=read,
+            derive=derive,
+            scripts=scripts,
+        )
+
+        def failed(status: int, reason: object = "") -> Frame:
+            return Frame(channel.DONE, status, outcome.fuel, second=outcome.log + str(reason).encode())
+
+        if outcome.status != Status.OK:
+            return failed(outcome.status)
+        output = Output(outcome.output)
+        if len(output.response) > RESPONSE_BYTES_MAX:
+            return failed(Status.OUTPUT_LIMIT, "the response exceeds 16 MiB")
+        try:
+            state = output.applied(app.version, app.state)
+        except InvalidFolder as error:
+            return failed(Status.OUTPUT_LIMIT, f"the state is full: {error}")
+        is_due = app.start is not None and output.outdates(app.start, state, read)
+        if not scripts or request.status == START:
+            for data in output.chunks.values():
+                self.channel.send(Frame(channel.OUTPUT, first=data))
+        if scripts:
+            if image is None:
+                return failed(Status.FAILED, "the application exited during its start-up")
+            output.response, output.chunks = b"", {}
+            app.program, app.start, app.size = image, output, image.image_bytes
+        manifest, app.state = b"" if state == app.state else state.manifest, state
+        return Frame(channel.DONE, Status.OK, outcome.fuel, is_due, 0, output.response, outcome.log, manifest)
+
+
+def main(images_bytes_max: int) -> None:
+    """Serve a runner."""
+    _Worker.images_bytes_max = images_bytes_max
+    process.main(_Worker)
