@@ -136,6 +136,7 @@ async def test_a_visitor_has_a_burst_of_ten_seconds_and_does_not_use_up_anothers
 
 async def test_a_slow_body_times_out_and_releases_its_memory(app, monkeypatch):
     monkeypatch.setattr(front_module, "HELD_BYTES_MAX", 5)
+    monkeypatch.setattr(front_module, "_PIECE_BYTES", 5)
     async with front(app) as port:
         with monkeypatch.context() as patch:
             patch.setattr(front_module, "BODY_SECONDS", 0.05)

@@ -28,9 +28,9 @@ from noria.network.rate_limit import RateLimit
 from noria.primitives.types import MIB
 
 BODY_SECONDS: Final = 30.0
-"""The time to send a request's body, or to read one piece of a response."""
+"""The time to send a request's body, or to read one MiB of a response."""
 HELD_BYTES_MAX: Final = 256 * MIB
-"""The limit for all request bodies and large responses together."""
+"""The limit for all bodies in transit. Those of one piece always pass."""
 _PIECE_BYTES: Final = 256 * 1024
 _VISITORS_MAX: Final = 65_536
 # WSGI cannot tell an underscore from a hyphen, so such a name could pass for another.
@@ -38,7 +38,7 @@ _DROPPED: Final = re.compile(
     HOP_HEADERS + rb"|content-length|expect|http2-settings|.*forwarded.*|.*-(real|client|connecting)-ip|.*_.*"
 )
 _PLAIN: Final = [(b"content-type", b"text/plain; charset=utf-8"), (b"x-content-type-options", b"nosniff")]
-_BUSY: Final = "The gateway is busy with large transfers. Try again later."
+_BUSY: Final = "The gateway is busy with large transfers."
 
 
 class Front:
@@ -65,7 +65,7 @@ class Front:
             target = scope["raw_path"] + (b"?" + query if (query := scope["query_string"]) else b"")
             response = await self._answer(HttpRequest(name, scope["method"], target, headers, bytes(body)))
             if len(response.body) > max(_PIECE_BYTES, HELD_BYTES_MAX - self._held):
-                raise HttpError(504 if has_body else 503, _BUSY)
+                raise HttpError(504, f"The request may have taken effect. {_BUSY}")
         except HttpError as error:
             response = _error_page(error, closes=not is_read)
         finally:
@@ -122,7 +122,7 @@ class Front:
                     if size <= BODY_BYTES_MAX:
                         body += piece
                         self._held += len(piece)
-                    if self._held > HELD_BYTES_MAX:
+                    if size > _PIECE_BYTES and self._held > HELD_BYTES_MAX:
                         raise HttpError(503, _BUSY)
                     if not message["more_body"] or size > 4 * BODY_BYTES_MAX:
                         if size > BODY_BYTES_MAX:
@@ -145,7 +145,7 @@ async def _respond(send: Send, response: HttpResponse) -> None:
     headers, body = response.headers, response.body
     if response.status not in (204, 304) and all(name != b"content-length" for name, _ in headers):
         headers = [*headers, (b"content-length", b"%d" % len(body))]
-    async with asyncio.timeout(BODY_SECONDS * (1 + len(body) // (4 * _PIECE_BYTES))):
+    async with asyncio.timeout(BODY_SECONDS * (1 + len(body) // MIB)):
         await send({"type": "http.response.start", "status": response.status, "headers": headers})
         while len(body) > _PIECE_BYTES:
             await send({"type": "http.response.body", "body": body[:_PIECE_BYTES], "more_body": True})

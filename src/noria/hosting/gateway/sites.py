@@ -6,16 +6,16 @@ import asyncio
 import mimetypes
 import re
 from collections import OrderedDict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import PurePosixPath
-from typing import Final
+from typing import Final, Protocol
 from urllib.parse import quote, unquote
 
-from noria.hosting.hosts import Hosts
-from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse
+from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse
 from noria.hosting.messages import RESPONSE_BYTES_MAX
-from noria.hosting.version import FILES, VERSION_BYTES_MAX
+from noria.hosting.version import FILES, VERSION_BYTES_MAX, Update
 from noria.primitives.hashes import blake3
 from noria.primitives.types import MIB
 from noria.work.files.manifest import Entry, Folder, InvalidFolder
@@ -36,6 +36,14 @@ _TYPES: Final = mimetypes.MimeTypes().types_map[True] | {
 }
 
 
+class Source(Protocol):
+    """Where applications run. `noria.hosting.hosts.Hosts` documents the methods."""
+
+    async def version(self, name: str) -> tuple[Update, Headers]: ...  # noqa: D102
+    async def visit(self, request: HttpRequest) -> HttpResponse: ...  # noqa: D102
+    async def chunks(self, name: str, ids: Sequence[BlobId]) -> dict[BlobId, bytes]: ...  # noqa: D102
+
+
 @dataclass(frozen=True, slots=True)
 class _Site:
     chunk_bytes: int
@@ -45,7 +53,7 @@ class _Site:
 class Gateway:
     """Serves every application of a chain. It caches static sites in at most `cache_bytes`."""
 
-    def __init__(self, hosts: Hosts, cache_bytes: int = CACHE_BYTES_MAX) -> None:
+    def __init__(self, hosts: Source, cache_bytes: int = CACHE_BYTES_MAX) -> None:
         self._hosts, self._room = hosts, cache_bytes
         self._cache: OrderedDict[object, tuple[bytes | _Site, int]] = OrderedDict()
         # Visitors that want the same missing data wait for one download.
