@@ -85,6 +85,7 @@ class Scene:
             *(
                 "jobs",
                 "job/1",
+                "apps",
                 "network",
                 "feeds",
                 "children",

@@ -76,6 +76,8 @@ def check_chain(tab, scene):
     tab.sees("Earned by work in job 1")
     tab.sees("paid work that nodes cannot repeat")
     assert (tab.facts()["Assignment"], tab.facts()["Batch"]) == ("3", batch["root"])
+    edit(tab, "noria_getCertificate", certificate=None, batch=batch | {"job": "0"}, state="paid")
+    tab.sees("Earned by hosting applications")
 
 
 def check_market(tab, scene):

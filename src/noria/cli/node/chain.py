@@ -181,7 +181,7 @@ def _describe(found: Verified) -> str:
     if found.batch is not None:
         rows["batch"] = "0x" + found.batch.root.hex()
     if paid := found.block.paid_batch:
-        rows["source"] = f"job {paid.job}, assignment {paid.k}"
+        rows["source"] = f"job {paid.job}, assignment {paid.k}" if paid.job else "hosting"
         rows["certificate"] = "paid work that nodes cannot repeat"
     elif certificate is None:
         rows["certificate"] = (

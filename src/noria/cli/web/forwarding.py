@@ -25,7 +25,7 @@ FORWARDED: Final = (
     "noria_machine", "noria_market", "noria_miner", "noria_minerTerms", "noria_miners", "noria_overview",
     "noria_parameters", "noria_peers", "noria_status", "noria_transactionEvents",
     "noria_abi", "noria_transactions", "web3_sha3", "noria_inbox", "noria_letter", "noria_letters",
-    "noria_source",
+    "noria_source", "noria_app", "noria_apps",
 )  # fmt: skip
 SUBSCRIPTIONS: Final = ("newHeads", "finality")
 _OMITTED: Final = b"null"

@@ -1,18 +1,19 @@
 """``noria_*``: the bounded listings behind the web pages.
 
-A node loads the code for feeds, children and enclaves only when a client asks for them.
+A node loads the code for feeds, children, applications and enclaves only when a client asks for them.
 """
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.market.miner.journal import MinerJournalError
 from noria.node.explorer import events, jobs
-from noria.primitives.types import UINT64_MAX, Address
+from noria.primitives.types import UINT64_MAX, Address, Hash32
 from noria.rpc.context import Context
 from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, server_error
-from noria.rpc.params import AddressArg, BlockArg, CountArg, HashArg, an_object, array_of, nullable
+from noria.rpc.params import AddressArg, BlockArg, CountArg, HashArg, TextArg, an_object, array_of, nullable
 from noria.rpc.registry import Registry
 
 if TYPE_CHECKING:
@@ -122,6 +123,26 @@ async def child(context: Context, number: CountArg) -> dict[str, Any] | None:
     """Return one child's row of noria_children."""
     rows = (await list_children(context, number + 1, 1))["children"]
     return next((row for row in rows if row["child"] == number), None)
+
+
+@registry.method("noria_apps", an_object("Page of applications"))
+async def list_apps(context: Context, before: CountArg = NEWEST, count: CountArg = 20) -> dict[str, Any]:
+    """Return up to 50 hosted applications with their hosts and money, newest first."""
+    from noria.node.explorer import apps
+
+    return await apps.page(_explorer(context).reader, before, page_size(count, 50))
+
+
+@registry.method("noria_app", nullable(an_object("Application")))
+async def app(context: Context, name: TextArg) -> dict[str, Any] | None:
+    """Return the row of noria_apps for a name or an id, with the latest events."""
+    from noria.hosting.hub.calls import app_id
+    from noria.node.explorer import apps
+
+    is_id = re.fullmatch("0x[0-9a-fA-F]{64}", name)
+    return await apps.one(
+        _explorer(context).reader, Hash32(bytes.fromhex(name[2:])) if is_id else app_id(name)
+    )
 
 
 @registry.method("noria_enclaves", an_object("Page of enclaves"))

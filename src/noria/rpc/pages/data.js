@@ -9,6 +9,7 @@ const TICKS = {
   noria_parameters: Infinity,
   noria_abi: Infinity,
   noria_account: 5,
+  noria_app: 5,
   noria_transactions: 5,
   noria_enclaves: 5,
   noria_inbox: 5,

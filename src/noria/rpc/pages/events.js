@@ -1,6 +1,6 @@
 // Events in words. Only the system contracts get sentences: any other contract could imitate their events.
 
-import { count, countOf } from "./format.js";
+import { count, countOf, short } from "./format.js";
 import { bytesOf, dataOf, untrusted } from "./text.js";
 import {
   addressLink as who,
@@ -15,6 +15,7 @@ import {
 } from "./widgets.js";
 
 const child = (number) => link(`child/${number}`, `child ${number}`);
+const app = (id) => link(`app/${id}`, `application ${short(id)}`);
 const utf8 = (data) => new TextDecoder().decode(bytesOf(data.slice(2)));
 /** A field of a struct, from the node or from `abi.js`. */
 const field = (struct, name) => struct[name] ?? struct.find((each) => each.name === name).value;
@@ -41,6 +42,14 @@ const SENTENCES = {
   "ProgramRegistry.Published": (e) => say`${who(e.developer)} published a program: ${untrusted(utf8(e.metadata))}`,
   "AttestationRegistry.Attested": (e) => say`${who(e.miner)} registered an enclave`,
   "OracleHub.Reported": (e) => say`Round ${count(e.number)} of ${link(`feed/${e.feed}`, "a feed")} was reported`,
+  "Hosting.Enrolled": (e) => say`${who(e.miner)} offers to host up to ${countOf(e.limit, "application")}`,
+  "Hosting.Funded": (e) => say`The escrow of ${app(e.app)} received ${amount(e.amount)}`,
+  "Hosting.Seated": (e) => say`${who(e.host)} became a host of ${app(e.app)}`,
+  "Hosting.Unseated": (e) => say`${who(e.host)} stopped being a host of ${app(e.app)}`,
+  "Hosting.Changed": (e) => say`Two hosts of ${app(e.app)} started a new term`,
+  "Hosting.Collected": (e) =>
+    say`${who(e.host)} collected ${amount(e.rent)} of rent and ${amount(e.use)} for use from ${app(e.app)}, before fees`,
+  "Hosting.Refunded": (e) => say`The end of ${app(e.app)} refunded ${amount(e.amount)}`,
   "ChainHub.Created": (e) => say`${who(e.operator)} created ${child(e.child)} with a bond of ${amount(e.bond)}`,
   "ChainHub.Committed": (e) => say`The operator of ${child(e.child)} committed a batch`,
   "ChainHub.Finalized": (e) => say`Batch ${e.n} of ${child(e.child)} became final`,
@@ -69,9 +78,11 @@ export function valueOf({ name, type, value }, contract) {
   if (Array.isArray(value))
     return type.endsWith("]") ? ["[", listOf(value, contract), "]"] : ["(", listOf(value, contract), ")"];
   if (type === "address") return who(value);
+  if (contract === "Hosting" && name === "app") return app(value);
   if (!/^u?int/.test(type)) return untrusted(String(value));
   if (contract === "Portal" && name === "amount") return count(value); // It counts tokens.
   if (contract === "DataMarket" && name === "price") return amount(value); // It buys an answer, not fuel.
+  if (contract === "Hosting" && name === "use") return [amount(value), " per day"];
   if (contract && AMOUNTS.test(name)) return amount(value);
   return contract && PRICES.test(name) ? [hourlyPrice(value), " per core-hour"] : count(value);
 }

@@ -7,6 +7,7 @@ import { untrusted } from "./text.js";
 
 const OF_FULL_NODES = {
   jobs: "Jobs",
+  apps: "Hosting",
   network: "Network",
   feeds: "Feeds",
   children: "Child chains",

@@ -10,6 +10,8 @@ const ROUTES = [
   [/^address\/(0x[\da-f]{40})$/i, "address", "address"],
   [/^jobs$/, "jobs", "jobs"],
   [/^job\/(\d{1,15})$/, "jobs", "job"],
+  [/^apps$/, "apps", "apps"],
+  [/^app\/([a-z\d-]{3,40}|0x[\da-f]{64})$/, "apps", "app"],
   [/^network$/, "network", "network"],
   [/^feeds$/, "feeds", "feeds"],
   [/^feed\/(0x[\da-f]{40})$/i, "feeds", "feed"],

@@ -1,4 +1,4 @@
-// Finds blocks, transactions, addresses, jobs, sources, and Portal's requests and letters.
+// Finds blocks, transactions, addresses, jobs, applications, sources, and Portal's requests and letters.
 
 import { NotFound, latestBlock, optional, read, required } from "./data.js";
 import { count, hex } from "./format.js";
@@ -27,7 +27,7 @@ export async function search(query) {
     try {
       return `block/${(await findBlock(`0x${digits}`)).hash}`;
     } catch (error) {
-      for (const kind of ["source", "letter"]) {
+      for (const kind of ["source", "app", "letter"]) {
         if (await optional(`noria_${kind}`, `0x${digits}`)) return `${kind}/0x${digits}`;
       }
       throw error;
@@ -36,7 +36,11 @@ export async function search(query) {
   const [, request] = /^request\s*#?(\d{1,15})$/.exec(text) ?? [];
   if (request) return `letter/0x${BigInt(request).toString(16).padStart(64, "0")}`;
   const [, kind = "block", number] = /^(job|block)?\s*#?(\d{1,15})$/.exec(text) ?? [];
-  if (!number) throw new NotFound("Enter a block's number, a whole hash or address, or a job such as “job 12”.");
+  if (!number) {
+    const [, name] = /^(?:app\s+)?([a-z\d-]{3,40})$/.exec(text) ?? [];
+    if (name && (await optional("noria_app", name))) return `app/${name}`;
+    throw new NotFound("Enter a block's number, a whole hash or address, an application's name, or “job 12”.");
+  }
   await (kind === "job" ? findJob : findBlock)(number);
   return `${kind}/${number}`;
 }

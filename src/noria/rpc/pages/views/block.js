@@ -51,6 +51,7 @@ async function work(payload) {
   if (!found.certificate) {
     const proposer = addressLink(found.proposer);
     if (!batch) return notice("", ["Proposed by ", proposer, "."], reasons);
+    if (batch.job === "0") return notice("", ["Earned by hosting applications, by ", proposer, "."], reasons);
     return [
       notice("", ["Earned by work in ", jobLink(batch.job), ", by ", proposer, "."], reasons),
       section("Work certificate", facts(["Assignment", count(batch.k)], ["Batch", copyable(batch.root)])),

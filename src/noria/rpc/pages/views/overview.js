@@ -125,12 +125,13 @@ async function blocks(head, known) {
   const hasWork = rows.some(({ work }) => work);
   const unit = ({ certificate, batch }) => {
     if (certificate) return [program(certificate.program), ", ", fuel(certificate.receipt.fuel), " fuel"];
+    if (batch?.job === "0") return link("apps", "hosting");
     return batch ? jobLink(batch.job) : "the miner's grant";
   };
   const legend = note(
     hasWork &&
-      "A block is earned by a unit, one piece of a job, or by a grant. Nodes run a sample of these units again, " +
-        "and refute a block with a false result. Fuel counts a unit's instructions. ",
+      "A block is earned by a unit (one piece of a job), by hosting or by a grant. Nodes run a sample of the units " +
+        "again, and refute a block with a false result. Fuel counts a unit's instructions. ",
     "A final block can no longer be undone.",
   );
   const layout = {
