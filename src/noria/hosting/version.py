@@ -47,6 +47,10 @@ class InvalidVersion(ValueError):
     """A folder is not a version of an application."""
 
 
+class CannotHost(Exception):
+    """The owner's files make no version that hosts can run. The message names the cause and the remedy."""
+
+
 class Settings(msgspec.Struct, frozen=True):
     """How a version runs. `entry` is ``module``, ``module:name`` or ``module:factory()``, for Python."""
 

@@ -79,7 +79,7 @@ def hash_file(path: str, version: Version, on_read: Callable[[int], None]) -> tu
             for offset in range(0, version.size, CHUNK_BYTES):
                 data = file.read(min(CHUNK_BYTES, version.size - offset))
                 if not offset:
-                    _refuse_keys(path, data)
+                    refuse_keys(path, data)
                 chunks.append(blob_id(data))
                 on_read(len(data))
             if Version.of(os.fstat(file.fileno())) != version:
@@ -98,7 +98,8 @@ def hash_file(path: str, version: Version, on_read: Callable[[int], None]) -> tu
     return tuple(chunks)
 
 
-def _refuse_keys(path: str, start: bytes) -> None:
+def refuse_keys(path: str, start: bytes) -> None:
+    """Raise `CannotTravel` if the start of a file holds a private key or a key store."""
     remedy = "miners can read every file, so move it out of the call's files"
     if PEM_KEY.search(start):
         raise refusal(path, "it holds a private key", remedy)

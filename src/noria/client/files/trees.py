@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePath
@@ -62,8 +62,10 @@ class Tree:
     size: int = 0
 
 
-def scan(path: Path, current: Path, bytes_max: int) -> Tree:
+def scan(path: Path, current: Path, bytes_max: int, skips: Callable[[str], bool] = lambda _: False) -> Tree:
     """List an existing path without reading its files. `current` is the resolved current folder.
+
+    `skips` gets each resolved path below it, and may leave that out.
 
     Raises
     ------
@@ -81,7 +83,7 @@ def scan(path: Path, current: Path, bytes_max: int) -> Tree:
         for step in (given, *(parent for parent in given.parents if current in parent.parents)):
             if step.is_symlink() and not Path(os.path.realpath(step)).is_relative_to(step.parent.resolve()):
                 raise refusal(path if step is given else step, *LEAVES)
-    _add(tree, real, bytes_max)
+    _add(tree, real, bytes_max, skips)
     return tree
 
 
@@ -100,7 +102,7 @@ def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
         raise refusal(what, f"{call} gets at most {bytes_max >> 20:,} MiB of files", remedy)
 
 
-def _add(tree: Tree, root: Path, bytes_max: int) -> None:
+def _add(tree: Tree, root: Path, bytes_max: int, skips: Callable[[str], bool]) -> None:
     pending: list[tuple[str, str, tuple[str, ...]]] = [("", str(root), ())]
     while pending:
         name, real, above = pending.pop()
@@ -120,7 +122,7 @@ def _add(tree: Tree, root: Path, bytes_max: int) -> None:
             raise refusal(shown, f"it cannot be read ({error.strerror})", "repair or remove it") from None
         if names is not None:
             tree.hidden += [f"{shown}/{each}" for each in names if each.startswith(".")]
-            visible = [each for each in names if not each.startswith(".")]
+            visible = [each for each in names if not each.startswith(".") and not skips(f"{real}/{each}")]
             pending += [(f"{name}/{each}", f"{real}/{each}", (*above, real)) for each in visible]
             if not visible:
                 tree.files[f"{name}/"] = LocalFile(real, None)

@@ -11,7 +11,7 @@ import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from importlib import metadata
-from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
 from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -81,7 +81,7 @@ class _Index:
         self._packages: dict[str, set[str]] = {}
         for package, owners in metadata.packages_distributions().items():
             if package.isidentifier() and package not in SKIPPED:
-                self._owners[package] = {_normalised(owner) for owner in owners if owner}
+                self._owners[package] = {normalised(owner) for owner in owners if owner}
                 for owner in self._owners[package]:
                     self._packages.setdefault(owner, set()).add(package)
 
@@ -91,7 +91,7 @@ class _Index:
             raise CannotTravel(f"package {name}", "it is part of Python or Noria", "leave it out", "")
         if name.isidentifier() and _files_of(name):
             return {name}
-        if found := self._packages.get(_normalised(name)):
+        if found := self._packages.get(normalised(name)):
             return found
         raise CannotTravel(
             f"package {name!r:.80}", "it is not installed", "install it, and give its top-level name", ""
@@ -107,7 +107,7 @@ class _Index:
             found[name] = files
             for owner in () if _is_compiled(files) else self._owners.get(name, ()):
                 for line in (owner, *(metadata.requires(owner) or ())):
-                    packages = self._packages.get(_normalised(re.split(r"[^\w.-]", line)[0]), set())
+                    packages = self._packages.get(normalised(re.split(r"[^\w.-]", line)[0]), set())
                     if not re.search(r";.*\bextra\b", line) and packages.isdisjoint(guest.packages):
                         waiting += packages
         return found
@@ -123,7 +123,8 @@ class _Index:
             yield entry, path.read_bytes()
 
 
-def _normalised(distribution: str) -> str:
+def normalised(distribution: str) -> str:
+    """Return the spelling under which names of distributions compare equal."""
     return re.sub(r"[-_.]+", "_", distribution).lower()
 
 
@@ -133,8 +134,11 @@ def _files_of(name: str) -> dict[str, Path]:
         spec = find_spec(name)
     except ValueError:
         spec = None
-    if spec is None:
-        return {}
+    return {} if spec is None else package_files(spec)
+
+
+def package_files(spec: ModuleSpec) -> dict[str, Path]:
+    """Return the files of a top-level package or module, by their paths below the import path."""
     if spec.submodule_search_locations is None:
         return {Path(spec.origin).name: Path(spec.origin)} if spec.origin and spec.has_location else {}
     found = {}
@@ -143,7 +147,7 @@ def _files_of(name: str) -> dict[str, Path]:
             folders[:] = [each for each in folders if each not in SKIPPED and not each.startswith(".")]
             for path in (Path(folder, file) for file in files if not file.startswith(".")):
                 if path.suffix not in (".pyc", ".pyi") and path.is_file():
-                    found[f"{name}/{path.relative_to(root).as_posix()}"] = path
+                    found[f"{spec.name}/{path.relative_to(root).as_posix()}"] = path
     return found
 
 

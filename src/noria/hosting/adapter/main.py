@@ -1,0 +1,71 @@
+"""The start-up, and one request in its image."""
+
+import gc
+import json
+import os
+import random
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+
+from . import frameworks, leftovers, stand_ins
+from .messages import Request, Response, plain
+from .servers import Asgi, is_asgi, wsgi
+
+_answer: Callable[[Request], Response]
+
+
+def start() -> None:
+    """Import the application and prepare what its requests share. Exit with 1 if that fails."""
+    global _answer
+    try:
+        settings = json.loads(Path("/noria/settings.json").read_bytes())
+        os.environ.update(settings["variables"])
+        os.chdir("/app")
+        random.seed()
+        stand_ins.install()
+        application = frameworks.load(settings["entry"])
+        _answer = Asgi(application) if is_asgi(application) else lambda request: wsgi(application, request)
+        frameworks.warm_up()
+        leftovers.end_start_up()
+    except BaseException as error:
+        _log(error)
+        os._exit(1)
+    # A request then finds its own objects quickly, and no collection writes to the image's pages.
+    gc.freeze()
+
+
+def serve() -> None:
+    """Answer the request on stdin. Exit with 1, which discards all changes, if a write has failed."""
+    random.seed(int.from_bytes(os.urandom(32)))
+    vars(tempfile)["_name_sequence"] = None
+    try:
+        request = Request(b"".join(iter(lambda: os.read(0, 1 << 16), b"")))
+    except ValueError:
+        output = plain(400).encode("GET")
+    else:
+        try:
+            output = _answer(request).encode(request.method)
+        except BaseException as error:
+            _log(error)
+            output = plain(500).encode(request.method)
+    try:
+        if isinstance(_answer, Asgi):
+            _answer.shut_down()
+        leftovers.end_request()
+        os.write(1, output)
+    except BaseException as error:
+        _log(error)
+        os._exit(1)
+    os._exit(0)
+
+
+def _log(error: BaseException) -> None:
+    """Log the traceback from the application's first frame on."""
+    frames = error.__traceback__
+    while frames and frames.tb_frame.f_code.co_filename.startswith(("/noria/", "<frozen")):
+        frames = frames.tb_next
+    traceback.print_exception(type(error), error, frames)
+    sys.stderr.flush()

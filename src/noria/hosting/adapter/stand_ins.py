@@ -1,0 +1,121 @@
+"""Replaces what the sandbox lacks: threads, a selector, two password hashes and a few modules."""
+
+import asyncio
+import hashlib
+import http.client  # noqa: F401 - it must see that `ssl` is missing
+import sys
+import threading
+import urllib.request  # noqa: F401 - the same
+from concurrent.futures import Future, ThreadPoolExecutor
+from importlib.util import find_spec
+from types import ModuleType, SimpleNamespace
+from typing import Any, Final
+
+STUBS: Final = ("ssl", "smtplib", "webbrowser", "gunicorn", "uvicorn", "waitress")
+"""Modules that programs import at their top, but need only for connections or for their own server."""
+
+
+def install() -> None:
+    """Put the replacements in place, before the application is imported."""
+    sys.modules.update({name: _Stub(name) for name in STUBS})
+    changes: list[tuple[Any, str, Any]] = [
+        (sys, "__stdout__", sys.stderr),
+        (sys, "stdout", sys.stderr),
+        (hashlib, "scrypt", _scrypt),
+        (hashlib, "pbkdf2_hmac", _pbkdf2_hmac),
+        (asyncio, "new_event_loop", _Loop),
+        (asyncio.events, "new_event_loop", _Loop),
+        (ThreadPoolExecutor, "submit", _submit),
+        (threading.Thread, "start", _refuse_thread),
+    ]
+    if find_spec("anyio"):
+        backend = __import__("anyio._backends._asyncio", fromlist=["*"]).AsyncIOBackend
+        changes.append((backend, "run_sync_in_worker_thread", staticmethod(_run_sync)))
+    for owner, name, value in changes:
+        setattr(owner, name, value)
+
+
+class _Stub(ModuleType):
+    """Each name is a class, which serves in annotations and `except` clauses but has no instances."""
+
+    def __getattr__(self, name: str) -> Any:
+        def refuse(*_: Any, **__: Any) -> None:
+            raise OSError(
+                f"a hosted application opens no connection or server, as {self.__name__}.{name} does"
+            )
+
+        if name.startswith("__"):
+            raise AttributeError(name)
+        return vars(self).setdefault(name, type(name, (OSError,), {"__init__": refuse}))
+
+
+class _Loop(asyncio.BaseEventLoop):
+    """An event loop without input or output. Its clock jumps to the next timer."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._now, self._selector = 0.0, SimpleNamespace(select=self._wait)
+        self._process_events = self._write_to_self = lambda *_: None
+
+    def time(self) -> float:
+        return self._now
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
+        return asyncio.wrap_future(_submit(executor, func, *args), loop=self)
+
+    def _wait(self, seconds: float | None) -> None:
+        if seconds is None:
+            raise RuntimeError("the application waits for an event that cannot come during this request")
+        self._now += seconds
+
+
+def _submit(_: object, function: Any, /, *positional: Any, **named: Any) -> Future[Any]:
+    """Call a function at once. As in another thread, it sees no running loop and may start its own."""
+    future: Future[Any] = Future()
+    loop = asyncio._get_running_loop()
+    if task := loop and asyncio.current_task():
+        asyncio._leave_task(loop, task)
+    asyncio._set_running_loop(None)
+    try:
+        future.set_result(function(*positional, **named))
+    except BaseException as error:
+        future.set_exception(error)
+    asyncio._set_running_loop(loop)
+    if loop and task:
+        asyncio._enter_task(loop, task)
+    return future
+
+
+async def _run_sync(function: Any, arguments: Any, *_: Any, **__: Any) -> Any:
+    return _submit(None, function, *arguments).result()
+
+
+def _refuse_thread(thread: threading.Thread) -> None:
+    raise RuntimeError(f"a hosted application has no threads, so do the work of {thread.name} in a request")
+
+
+def _scrypt(
+    password: bytes, *, salt: bytes, n: int, r: int, p: int, maxmem: int = 0, dklen: int = 64
+) -> bytes:
+    return _derive(f"scrypt {n:d} {r:d} {p:d}", dklen, password, salt)
+
+
+def _pbkdf2_hmac(
+    hash_name: str, password: bytes, salt: bytes, iterations: int, dklen: int | None = None
+) -> bytes:
+    digest = hashlib.new(hash_name)
+    return _derive(
+        f"pbkdf2 {digest.name} {iterations:d}", digest.digest_size if dklen is None else dklen, password, salt
+    )
+
+
+def _derive(function: str, length: int, password: bytes, salt: bytes) -> bytes:
+    """Let the worker compute the hash, which would take too much fuel here."""
+    with open("/dev/kdf", "r+b", buffering=0) as device:  # noqa: PTH123
+        try:
+            device.write(
+                f"{function} {length:d} {memoryview(password).hex()} {memoryview(salt).hex()}".encode()
+            )
+        except OSError:
+            raise ValueError(f"hosts refuse the parameters of {function}") from None
+        return device.read(length)

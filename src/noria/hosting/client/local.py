@@ -1,0 +1,114 @@
+"""Runs an application on this machine, with the hosts' machine and limits."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from noria.hosting.client.packing import Packed
+from noria.hosting.host.store import AppStore
+from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
+from noria.hosting.machine import Position, Step, Write, step
+from noria.hosting.runner import Runner
+from noria.hosting.version import CannotHost, Update
+from noria.primitives.disk.file_lock import lock_as_owner
+from noria.work.ids import BlobId
+from noria.work.receipts import Status
+from noria.work.runtimes import ensure_installed
+
+OnLog = Callable[[bytes], None]
+REQUEST_SECONDS: Final = 30
+START_SECONDS: Final = 600
+
+
+class LocalApp:
+    """Stands for an application's hosts. It answers one request at a time, and stores each write first."""
+
+    def __init__(self, packed: Packed, runner: Runner, store: AppStore, on_log: OnLog) -> None:
+        self._packed, self._runner, self._store, self._on_log = packed, runner, store, on_log
+        self._turn, root = asyncio.Lock(), store.record("state")
+        self.position = Position(state=store.folder(root)) if root else Position()
+
+    async def start(self) -> None:
+        """Run the start-up above the stored state, or raise `CannotHost`."""
+        version = self._packed.version
+        done = await self._apply(Write(int(time.time()), os.urandom(16), version=version), START_SECONDS)
+        if done.status != Status.OK:
+            last = done.log.decode(errors="replace").strip().rpartition("\n")[2]
+            raise CannotHost(f"the application does not start: {last or done.status.name.lower()}")
+
+    async def visit(self, request: HttpRequest) -> HttpResponse:
+        """Return the application's response, or raise `HttpError`."""
+        async with self._turn:
+            done = await self._apply(
+                Write(int(time.time()), os.urandom(16), request.encode()), REQUEST_SECONDS
+            )
+        if done.status == Status.OUT_OF_FUEL:
+            raise HttpError(503, "The request has used all its fuel.")
+        if done.status != Status.OK:
+            raise HttpError(502, "The application has failed, so this request has changed nothing.")
+        return parse_response(done.response, request.method)
+
+    async def version(self, name: str) -> tuple[Update, Headers]:
+        """Return the version that a gateway serves."""
+        return Update(1, self._packed.version.id, is_static=self._packed.settings.kind == "static"), []
+
+    async def chunks(self, name: str, ids: tuple[BlobId, ...]) -> dict[BlobId, bytes]:
+        """Return chunks of a static site."""
+        return {chunk: self.read(chunk) for chunk in ids}
+
+    def read(self, chunk: BlobId, /) -> bytes:
+        """Return a chunk of the version or of the state."""
+        if chunk == self._packed.version.id:
+            return self._packed.version.manifest
+        return self._packed.chunks.get(chunk) or self._store.read(chunk)
+
+    async def _apply(self, write: Write, seconds: int) -> Step:
+        try:
+            async with asyncio.timeout(seconds):
+                done = await step(self._runner, self.position, write, self)
+        except TimeoutError:
+            done = Step(self.position, Status.OUT_OF_FUEL, log=b"noria: the run took over %d s\n" % seconds)
+        self._on_log(done.log)
+        if done.position != self.position:
+            state = done.position.state
+            manifests = {each.id: each.manifest for each in (state, done.position.start_state)}
+            # The state may share chunks with this version, which the next run does not have.
+            shared = {id: self.read(id) for id in state.chunks.keys() & self._packed.chunks.keys()}
+            self._store.save(shared | done.new_chunks | manifests, {"state": state.id})
+            self._store.sweep(manifests, time.monotonic())
+        self.position = done.position
+        return done
+
+
+@asynccontextmanager
+async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[LocalApp]:
+    """Start an application that keeps its state in `folder`, or raise `CannotHost`."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (folder / "lock").open("a+") as lock:
+        if holder := lock_as_owner(lock):
+            raise CannotHost(f"process {holder} uses {folder}; stop it, or choose another with --state")
+        runner = Runner(1)
+        try:
+            if packed.settings.kind == "python":
+                await asyncio.to_thread(ensure_installed)
+                await runner.prepare()
+            with closing(AppStore(folder / "state.sqlite")) as store:
+                app = LocalApp(packed, runner, store, on_log)
+                await app.start()
+                yield app
+        finally:
+            await runner.close()
+
+
+async def try_start(packed: Packed, on_log: OnLog = lambda _: None) -> None:
+    """Run the start-up without a state, or raise `CannotHost`. `on_log` gets its warnings and traceback."""
+    with TemporaryDirectory() as folder:
+        async with running(packed, Path(folder), on_log):
+            pass

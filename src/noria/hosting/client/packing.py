@@ -1,0 +1,229 @@
+"""Makes a version from the owner's files, and refuses what hosts cannot run or must not see."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from noria.client.files.hashing import refuse_keys
+from noria.client.files.trees import scan
+from noria.hosting import adapter
+from noria.hosting import version as layout
+from noria.hosting.client.requirements import imports, requirements
+from noria.hosting.version import CHUNK_BYTES, VERSION_BYTES_MAX, CannotHost, Settings
+from noria.primitives.text import as_utf8
+from noria.work.files.manifest import FILES_MAX, Entry, Folder, InvalidFolder
+from noria.work.functions import CannotTravel
+from noria.work.ids import BlobId, blob_id
+
+SCRIPTS: Final = ("wsgi.py", "app.py", "main.py", "application.py", "server.py", "asgi.py")
+BESIDE_SCRIPT: Final = ("static", "templates", "views")
+SKIPPED: Final = ("__pycache__", "node_modules")
+SQLITE: Final = b"SQLite format 3\0"
+PRIVATE: Final = (".py", ".pyc", ".db", ".sqlite", ".sqlite3", ".sql", ".env")
+"""A static site would publish these."""
+RAW_KEY: Final = re.compile(rb"\s*(0x)?[0-9a-fA-F]{64}\s*")
+VARIABLE: Final = re.compile(
+    r"""\s*(?:\#.*|(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=[ \t]*
+    (?:"((?:\\[\s\S]|[^"\\])*)"|'([^']*)'|(?!["'\s])(.*?))(?:[ \t]+\#.*)?)[ \t]*(?:\n|\Z)""",
+    re.VERBOSE,
+)
+NAMES_SHOWN: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Packed:
+    """The version made from `path`, with its chunks. `lines` tell the owner what it holds and leaves out."""
+
+    path: Path
+    version: Folder
+    settings: Settings
+    chunks: dict[BlobId, bytes]
+    lines: list[str]
+
+    def read(self, chunk: BlobId, /) -> bytes:
+        """Return a chunk of the version."""
+        return self.chunks[chunk]
+
+
+def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
+    """Pack a script, a folder or a ``.wasm`` file, or raise `CannotHost`.
+
+    `entry` names the application as ``module:name``. So does a `target` such as ``app.py:name``, or
+    ``module:name`` for the current folder.
+    """
+    path = Path(target)
+    if ":" in target and not path.exists():
+        first, _, name = target.rpartition(":")
+        path, entry = (
+            (Path(first), f"{Path(first).stem}:{name}") if first.endswith(".py") else (Path(), target)
+        )
+    if not path.exists():
+        raise CannotHost(f"{path} does not exist")
+    if not path.is_dir() and path.suffix not in (".py", ".wasm"):
+        raise CannotHost(f"{path} is no application; name a Python script, a folder or a .wasm file")
+    variables = read_variables(env_file) if env_file else {}
+    own, left_out = _own_files(path)
+    lines = [f"files: {_some(sorted(own, key=lambda name: (name.count('/'), name)))}"]
+    lines += [f"left out: {_some(left_out)}"] * bool(left_out)
+    if variables:
+        lines.append(f"variables, which the hosts can read: {_some(list(variables))}")
+    elif ".env" in left_out:
+        lines.append("the application gets no variables; pass --env-file .env if it needs those")
+    files = {layout.FILES + name: data for name, data in own.items()}
+    if path.is_file() and path.suffix == ".wasm":
+        settings, files = Settings("wasi", "", variables), {layout.PROGRAM: own[path.name]}
+    elif entry := entry or (path.stem if path.is_file() else _find_entry(own)):
+        settings = Settings("python", entry, variables)
+        packages, about = requirements(path if path.is_dir() else path.parent, own)
+        lines += about
+        files |= {layout.PACKAGES + name: data for name, data in packages.items()}
+        files |= {
+            layout.ADAPTER + file.name: file.read_bytes() for file in Path(*adapter.__path__).glob("*.py")
+        }
+    else:
+        _check_site(path, own, variables)
+        settings = Settings("static")
+    files[layout.SETTINGS] = msgspec.json.encode(settings)
+    if len(files[layout.SETTINGS]) > layout.SETTINGS_BYTES_MAX:
+        raise CannotHost(
+            f"the variables may have {layout.SETTINGS_BYTES_MAX >> 10} KiB; put large data in files"
+        )
+    _check_size({name: len(data) for name, data in files.items()})
+    chunks: dict[BlobId, bytes] = {}
+    entries = []
+    for name, data in files.items():
+        pieces = [data[at : at + CHUNK_BYTES] for at in range(0, len(data), CHUNK_BYTES)]
+        entries.append(Entry(name, len(data), tuple(map(blob_id, pieces))))
+        chunks.update(zip(entries[-1].chunks, pieces, strict=True))
+    try:
+        version = Folder(entries, CHUNK_BYTES, secrets.token_bytes(32))
+    except InvalidFolder as error:
+        raise CannotHost(str(error)) from None
+    kind = {"python": f"the Python application {entry}", "wasi": "a WASI program", "static": "a static site"}
+    return Packed(
+        path, version, settings, chunks, [f"{kind[settings.kind]}, {version.size / 2**20:.1f} MiB", *lines]
+    )
+
+
+def read_variables(path: Path) -> dict[str, str]:
+    """Read lines of ``NAME=value``, with comments, quotes and ``export``. Errors never show a value."""
+    try:
+        text = as_utf8(path.read_bytes()).decode().replace("\r\n", "\n").rstrip()
+    except UnicodeDecodeError:
+        raise CannotHost(f"{path} is not text; save it as UTF-8") from None
+    variables, at = {}, 0
+    while at < len(text):
+        if not (match := VARIABLE.match(text, at)) or "\0" in match[0]:
+            line = text.count("\n", 0, len(text) - len(text[at:].lstrip())) + 1
+            raise CannotHost(f"line {line} of {path} is not NAME=value, or lacks its closing quote")
+        name, double, single, bare = match.groups("")
+        if "${" in double + bare:
+            raise CannotHost(f"{name} in {path} refers to a variable; write the value, or use single quotes")
+        if name:
+            variables[name] = re.sub(r'\\(["\\n])', lambda m: m[1].replace("n", "\n"), double) + single + bare
+        at = match.end()
+    return variables
+
+
+def _own_files(path: Path) -> tuple[dict[str, bytes], list[str]]:
+    """Return the files by their paths below ``app/``, and the names of what stays here."""
+    real = path.resolve()
+    if path.is_dir():
+        if Path.home().resolve().is_relative_to(real):
+            raise CannotHost(f"{path} is or holds your home folder; give the application a folder of its own")
+        return _read(path, "", real.name if (real / "__init__.py").exists() else "")
+    own, waiting, beside = {}, [path.name], set(os.listdir(path.parent))  # noqa: PTH208
+    waiting += BESIDE_SCRIPT * (path.suffix == ".py")
+    while waiting:
+        if (name := waiting.pop()) in beside:
+            beside.remove(name)
+            own |= (files := _read(path.parent, name, name)[0])
+            tops = {top for file in files if file.endswith(".py") for top, _ in imports(files[file])}
+            waiting += [f"{top}.py" for top in tops] + [t for t in tops if any(path.parent.glob(f"{t}/*.py"))]
+    return own, sorted(beside.difference(SKIPPED)) * (path.suffix == ".py")
+
+
+def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str]]:
+    """Read a part of a folder, or all of it, and put the files below `top`."""
+    path, root, skipped = folder / part, (folder / part).resolve(), []
+
+    def skips(real: str) -> bool:
+        is_skipped = os.path.lexists(f"{real}/pyvenv.cfg") or Path(real).name in SKIPPED
+        skipped.extend([os.path.relpath(real, root)] * (is_skipped and not real.endswith(SKIPPED[0])))
+        return is_skipped or real.endswith(("-shm", ".pyc"))
+
+    try:
+        tree = scan(folder.resolve() / part, folder.resolve(), 1 << 62, skips)
+        _check_size({f"{path}{name}": file.size for name, file in tree.files.items()})
+        files = {}
+        for name, file in tree.files.items():
+            data = Path(file.real).read_bytes() if file.version else b""
+            refuse_keys(f"{path}{name}", data)
+            if "key" in Path(file.real).name.lower() and RAW_KEY.fullmatch(data):
+                raise CannotTravel(f"the path '{path}{name}'", "it holds a key", "", "")
+            # The sandbox's SQLite lacks the write-ahead log, and `scan` has found this one empty.
+            is_wal = data.startswith(SQLITE) and data[18:20] == b"\2\2"
+            files[(top + name).lstrip("/")] = data[:18] + b"\1\1" + data[20:] if is_wal else data
+    except CannotTravel as error:
+        if "a call" in error.reason:
+            raise CannotHost(f"{path} has more than {FILES_MAX:,} files; move the unused ones away") from None
+        remedy = "hosts can read every file, so move it away" if "key" in error.reason else error.remedy
+        raise CannotHost(
+            f"cannot send {error.what}: {error.reason}; {remedy.partition(', or pass')[0]}"
+        ) from None
+    files.pop("", None)
+    return files, sorted(skipped + [os.path.relpath(name, tree.path) for name in tree.hidden])
+
+
+def _find_entry(own: dict[str, bytes]) -> str:
+    """Return the module that holds the application, or nothing."""
+    groups = [[name] for name in SCRIPTS if name in own]
+    for file in ("wsgi.py", "__init__.py", *SCRIPTS[1:]):
+        names = [name for name in own if name.partition("/")[2] == file]
+        groups.append(
+            [
+                name
+                for name in names
+                if re.search(rb"(?m)^(def create_app\b|app(lication)?\b *[:=])", own[name])
+            ]
+        )
+    modules = [
+        re.sub(r"(/__init__)?\.py$", "", name).replace("/", ".") for name in next(filter(None, groups), [])
+    ]
+    if len(modules) > 1:
+        raise CannotHost(f"{' and '.join(sorted(modules))} look like applications; choose one with --entry")
+    return "".join(modules)
+
+
+def _check_site(path: Path, own: dict[str, bytes], variables: dict[str, str]) -> None:
+    other = "for a Python application, pass --entry MODULE:NAME"
+    if "index.html" not in own:
+        raise CannotHost(f"{path} has no index.html, app.py or wsgi.py; {other}")
+    if private := [
+        name for name in sorted(own) if name.lower().endswith(PRIVATE) or own[name].startswith(SQLITE)
+    ]:
+        raise CannotHost(
+            f"a static site publishes every file, so move {_some(private)} out of {path}; {other}"
+        )
+    if variables:
+        raise CannotHost("a static site has no variables; leave out --env-file")
+
+
+def _check_size(sizes: dict[str, int]) -> None:
+    if (total := sum(sizes.values())) > VERSION_BYTES_MAX:
+        raise CannotHost(
+            f"a version may have {VERSION_BYTES_MAX >> 20} MiB, but this one has {-(-total >> 20):,} MiB; "
+            f"its largest file is {max(sizes, key=sizes.__getitem__)}"
+        )
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - NAMES_SHOWN:,} more" if len(names) > NAMES_SHOWN else ""
+    return ", ".join(names[:NAMES_SHOWN]) + more

@@ -1,0 +1,139 @@
+"""Finds the installed packages that an application needs."""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import sys
+import sysconfig
+import tomllib
+import warnings
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from importlib import metadata
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import Final
+
+from noria.hosting.adapter.stand_ins import STUBS
+from noria.hosting.version import CannotHost
+from noria.primitives.text import as_utf8
+from noria.work.capture.packages import normalised, package_files
+
+LIBRARY: Final = ("socketserver", "wsgiref")
+"""The parts of Python's library that frameworks need and the runtime lacks."""
+COMPANIONS: Final = {"starlette": ("itsdangerous", "jinja2", "python_multipart"), "flask": ("asgiref",)}
+"""Optional requirements, which an application uses without importing them."""
+WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "wrapt")
+"""These work without their compiled modules, which have no Python file of the same name."""
+COMPILED: Final = (".so", ".pyd", ".dylib")
+SOURCES: Final = (".c", ".h", ".po", ".pxd", ".pyx")
+TESTS: Final = re.compile(r"(^|/)(tests?/|(tests|test_\w*|conftest)\.py$)")
+FASTAPI: Final = (
+    "current FastAPI and Pydantic 2 need the compiled package pydantic-core, which hosts cannot run; "
+    "install the versions that work: pip install fastapi==0.118.3 pydantic==1.10.27"
+)
+
+
+def imports(source: bytes) -> Iterator[tuple[str, bool]]:
+    """Yield the top-level names that a file imports, and whether it can do without each."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            tree = ast.parse(source)
+    except (SyntaxError, ValueError, RecursionError):
+        # The runtime's Python may be newer than this one. The start-up reports a real error.
+        yield from ((name.decode(), True) for name in re.findall(rb"(?m)^\s*(?:from|import) (\w+)", source))
+        return
+    pending: list[tuple[ast.AST, bool]] = [(tree, False)]
+    while pending:
+        node, is_optional = pending.pop()
+        if isinstance(node, ast.Import):
+            yield from ((alias.name.partition(".")[0], is_optional) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            yield node.module.partition(".")[0], is_optional
+        elif isinstance(node, ast.Assign) and re.search("APPS|MIDDLEWARE", ast.unparse(node.targets[0])):
+            yield from ((name, True) for name in re.findall(r"'(\w+)[.']", ast.unparse(node.value)))
+        is_optional |= isinstance(node, ast.If) or bool(getattr(node, "handlers", None))
+        pending += [(child, is_optional) for child in ast.iter_child_nodes(node)]
+
+
+def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
+    """Return the files for the import path, and a line about them for the owner.
+
+    They are what the files `own` import and what `folder` declares, with their requirements. The folder's
+    virtual environment comes first, then the active one, then Noria's own.
+
+    Raises
+    ------
+    CannotHost
+        If the application imports a compiled package.
+    """
+    environments = [*sorted(file.parent for file in folder.glob("*/pyvenv.cfg"))]
+    environments += map(Path, filter(None, map(os.environ.get, ("VIRTUAL_ENV", "CONDA_PREFIX"))))
+    path = [str(site) for each in environments for site in each.glob("lib/python3*/site-packages")] + sys.path
+    installed = {normalised(each.name or ""): each for each in reversed([*metadata.distributions(path=path)])}
+    tops = {name: _top_levels(each) for name, each in installed.items()}
+    local = {name.partition("/")[0].removesuffix(".py") for name in own if name.endswith(".py")}
+    waiting, needed = list(_declared(folder)), {}
+    for file in (file for file in own if file.endswith(".py") and not TESTS.search(file)):
+        for top, is_optional in imports(own[file]):
+            owners = [name for name in tops if top in tops[name] and top not in local]
+            waiting += owners
+            needed |= dict.fromkeys(() if is_optional else owners, file)
+    files, sent, left_out = _read(_files(LIBRARY, [sysconfig.get_path("stdlib")])), [], []
+    while waiting:
+        if (name := normalised(waiting.pop())) in (*STUBS, "noria") or not (
+            each := installed.pop(name, None)
+        ):
+            continue
+        if name == "pydantic" and not each.version.startswith("1.") and needed.keys() & {name, "fastapi"}:
+            raise CannotHost(FASTAPI)
+        found = _files(tops[name], [str(each.locate_file(""))])
+        twins = (re.sub(r"\.[^/]*$", ".py", file) for file in found if file.endswith(COMPILED))
+        if name not in WITH_FALLBACK and any(twin not in found and "__mypyc" not in twin for twin in twins):
+            reason = f"{each.name} is a compiled package, which hosts cannot run"
+            if name in needed:
+                raise CannotHost(f"{reason}; replace it with a pure Python one in {needed[name]}")
+            files |= {
+                f"{top}.py": f"raise ModuleNotFoundError({reason!r}, name={top!r})".encode()
+                for top in tops[name]
+            }
+            left_out.append(each.name)
+            continue
+        text = f"Metadata-Version: 2.1\nName: {each.name}\nVersion: {each.version}\n"
+        files |= _read(found) | {f"{name}-{each.version}.dist-info/METADATA": text.encode()}
+        sent.append(f"{each.name} {each.version}")
+        waiting += COMPANIONS.get(name, ())
+        waiting += [_name(line) for line in each.requires or () if not re.search(r";.*\bextra\b", line)]
+    lines = {"packages": sent, "left out, because they are compiled": left_out}
+    return files, [
+        f"{label}: {', '.join(sorted(names, key=str.lower))}" for label, names in lines.items() if names
+    ]
+
+
+def _declared(folder: Path) -> Iterator[str]:
+    with suppress(OSError):
+        text = as_utf8((folder / "requirements.txt").read_bytes()).decode(errors="replace")
+        yield from map(_name, text.splitlines())
+    with suppress(OSError, ValueError, KeyError, TypeError):
+        project = tomllib.loads((folder / "pyproject.toml").read_text("utf-8-sig"))["project"]
+        yield from map(_name, project["dependencies"])
+
+
+def _name(requirement: str) -> str:
+    return re.split(r"[^\w.-]", requirement.strip())[0]
+
+
+def _top_levels(distribution: metadata.Distribution) -> set[str]:
+    names = re.findall(r"(?m)^(\w+)(?:/.*|\..*)?\.(?:py|so),", distribution.read_text("RECORD") or "")
+    return {*(names or (distribution.read_text("top_level.txt") or "").split())} - {"tests"}
+
+
+def _files(names: set[str] | tuple[str, ...], path: list[str]) -> dict[str, Path]:
+    specs = filter(None, (PathFinder.find_spec(name, path) for name in names))
+    return {name: file for spec in specs for name, file in package_files(spec).items()}
+
+
+def _read(files: dict[str, Path]) -> dict[str, bytes]:
+    return {name: file.read_bytes() for name, file in files.items() if not name.endswith(COMPILED + SOURCES)}
