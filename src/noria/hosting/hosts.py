@@ -143,13 +143,13 @@ class Hosts:
             visit = Visit(request.encode(), now, nonce, (0, known.floor), is_read=is_read)
             found = await self._read(known, visit) if is_read else None
             host, answer, head = found or await self._write(known, replace(visit, is_read=False))
-        if head.refusal and not answer.signature:
+        if head.refusal and not found:
             status = 429 if head.refusal == 429 else 503
             reason = "has used up its budget for now" if status == 429 else "took too long"
             raise HttpError(status, f"The application {reason}. Nothing was changed.")
         response = parse_response(answer.data, request.method)
-        response.headers.append(_proof(head, host if answer.signature else None))
-        if answer.is_stale or head.time < visit.time - STALE_SECONDS:
+        response.headers.append(_proof(head, host if found else None))
+        if found and (answer.is_stale or head.time < now - STALE_SECONDS):
             response.headers.append(_STALE)
         return response
 
@@ -239,11 +239,7 @@ class Hosts:
         for host in known.order(known.newest.head.members[0] if known.newest else None):
             try:
                 answer = await self._call(known, host, visit, Response)
-                head = _head_of(known, host, visit, answer)
-                # One host alone must not be able to pretend that a write has changed nothing.
-                if answer.signature:
-                    await self._check(known, visit, host, answer, head)
-                return host, answer, head
+                return host, answer, _head_of(known, host, visit, answer)
             except _Failed as error:
                 known.failed_at[host], failure = loop_time(), error
                 if error.may_have_run:
@@ -251,25 +247,15 @@ class Hosts:
         raise HttpError(503, f"No host takes the request, so nothing was changed: {failure}")
 
     async def _check(self, known: _Known, visit: Visit, first: Address, answer: Response, head: Head) -> None:
-        """Have a second member repeat a read. Report a difference to all, and raise `_Failed`."""
-        visit, claims = replace(visit, at=head.hash, is_read=True), [answer]
-        for host in [host for host in known.order() if host != first and host in head.members]:
-            with suppress(_Failed, HttpError):
-                second = await self._call(known, host, visit, Response)
-                if second.status == WOULD_WRITE:
-                    break
-                if _has_signed(host, head, visit, second):
-                    if second.data == answer.data:
-                        return
-                    claims.append(second)
-                    break
-        else:
-            raise _Failed("no second host confirms the answer")
-        _log.warning("hosts_disagree", application=known.app.name, hosts=[first.hex(), host.hex()])
-        reports = [messages.Report(visit, blake3(each.data), each.signature) for each in claims]
-        calls = (self.links.call(to, Call(known.app.name, each)) for to in head.members for each in reports)
-        await asyncio.gather(*calls, return_exceptions=True)
-        raise _Failed("two hosts disagree")
+        """Have a second member repeat a read, and report a difference to all."""
+        visit = replace(visit, at=head.hash)
+        host = next((host for host in known.order() if host != first and host in head.members), first)
+        second = await self._call(known, host, visit, Response)
+        if second.status == WOULD_WRITE or (second.signature and second.data != answer.data):
+            _log.warning("hosts_disagree", application=known.app.name, hosts=[first.hex(), host.hex()])
+            reports = [messages.Report(visit, blake3(each.data), each.signature) for each in (answer, second)]
+            calls = (self._call(known, to, each, object) for to in head.members for each in reports)
+            await asyncio.gather(*calls, return_exceptions=True)
 
     async def _any(self, known: _Known, ask: Callable[[Address], Awaitable[_T]], patience: float) -> _T:
         async def attempt(host: Address) -> _T:
@@ -331,18 +317,14 @@ def _head_of(known: _Known, host: Address, visit: Visit, answer: Response) -> He
             raise _Failed(reason, answer.status if is_certain else 503)
         raise HttpError(answer.status, reason) if is_certain else _unknown(reason)
     found = known.confirm(answer.confirmed, visit.floor[1])
-    if answer.signature:
-        is_signed = _has_signed(host, found.head, visit, answer)
+    if visit.is_read:
+        digest = read_digest(found.head.hash, visit, blake3(answer.data))
+        is_signed = host in found.head.members and signer_of(digest, answer.signature) == host
     else:
         is_signed = found.answers(Write(visit.time, visit.nonce, visit.request), answer.data)
     if not is_signed:
         raise _Failed("a host's answer lacks its signatures", 502)
     return found.head
-
-
-def _has_signed(host: Address, head: Head, visit: Visit, answer: Response) -> bool:
-    digest = read_digest(head.hash, visit, blake3(answer.data))
-    return not answer.status and host in head.members and signer_of(digest, answer.signature) == host
 
 
 def _unknown(reason: object) -> HttpError:

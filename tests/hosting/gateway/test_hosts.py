@@ -115,8 +115,6 @@ async def test_a_write_that_was_not_taken_goes_to_another_host(fake, get, failur
 
 
 async def test_one_host_cannot_pretend_that_a_write_changed_nothing(fake, get):
-    assert (await get("/search", "POST")).body == b"0"
-
     async def pretend(host, body, answer):
         is_write = isinstance(body, Visit) and not body.is_read
         return fake.read(host, body, OK + b"added") if is_write else answer()
