@@ -53,6 +53,7 @@ WOULD_WRITE: Final = 409
 _KNOWN_MAX: Final = 4_096
 _AFTER_HANDLING: Final = ("it took too long", "it failed")
 """The transport's own refusals, which do not mean that nothing has run."""
+_REFUSALS: Final = {402: "is frozen", 405: "is static", 429: "has used its allowance", 503: "took too long"}
 _STALE: Final = (b"noria-stale", b"1")
 
 _T = TypeVar("_T")
@@ -144,9 +145,8 @@ class Hosts:
             found = await self._read(known, visit) if is_read else None
             host, answer, head = found or await self._write(known, replace(visit, is_read=False))
         if head.refusal and not found:
-            status = 429 if head.refusal == 429 else 503
-            reason = "has used up its budget for now" if status == 429 else "took too long"
-            raise HttpError(status, f"The application {reason}. Nothing was changed.")
+            status = head.refusal if head.refusal in _REFUSALS else 503
+            raise HttpError(status, f"The application {_REFUSALS[status]}. Nothing was changed.")
         response = parse_response(answer.data, request.method)
         response.headers.append(_proof(head, host if found else None))
         if found and (answer.is_stale or head.time < now - STALE_SECONDS):
