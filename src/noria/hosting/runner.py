@@ -8,6 +8,7 @@ import subprocess
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -113,7 +114,7 @@ class Runner:
         self, workers: int = 2, *, cache: Path | None = None, images_bytes: int = IMAGES_BYTES
     ) -> None:
         settings = WorkerSettings(cache or compiled_folder(), "wasmtime", MEMORY_BYTES, 0, 0)
-        self._new = lambda: _Process(settings, images_bytes)
+        self._new = partial(_Process, settings, images_bytes)
         self._turns = asyncio.Semaphore(workers)
         self._idle: list[_Process] = []
         self._busy: set[_Process] = set()
