@@ -31,7 +31,7 @@ PRIVATE: Final = (".py", ".pyc", ".db", ".sqlite", ".sqlite3", ".sql", ".env")
 RAW_KEY: Final = re.compile(rb"\s*(0x)?[0-9a-fA-F]{64}\s*")
 VARIABLE: Final = re.compile(
     r"""\s*(?:\#.*|(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=[ \t]*
-    (?:"((?:\\[\s\S]|[^"\\])*)"|'([^']*)'|(?!["'\s])(.*?))(?:[ \t]+\#.*)?)[ \t]*(?:\n|\Z)""",
+    (?:"((?:\\[\s\S]|[^"\\])*)"|'([^']*)'|(?!["'\s]|(?<=\s)\#)(.+?))?(?:[ \t]+\#.*)?)[ \t]*(?:\n|\Z)""",
     re.VERBOSE,
 )
 NAMES_SHOWN: Final = 20

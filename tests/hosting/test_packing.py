@@ -1,0 +1,191 @@
+"""What a version holds, and what stops it before any payment."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from noria.hosting.client.packing import Packed, pack, read_variables
+from noria.hosting.version import CannotHost, InvalidVersion, Settings, Update, read_file
+from noria.primitives.keys import PrivateKey
+
+pytestmark = pytest.mark.slow
+SITE_PACKAGES = "venv/lib/python3.12/site-packages"
+PEM = "-----BEGIN PRIVATE KEY-----\nMIIE"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def write(files: dict[str, str]) -> None:
+    for name, text in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+
+
+def install(name: str, *files: str, requires: tuple[str, ...] = (), version: str = "2.0") -> None:
+    info = f"{SITE_PACKAGES}/{name}-{version}.dist-info"
+    about = f"Name: {name}\nVersion: {version}\n" + "".join(f"Requires-Dist: {line}\n" for line in requires)
+    write({f"{info}/METADATA": about, f"{info}/RECORD": "".join(f"{file},,\n" for file in files)})
+    write({"venv/pyvenv.cfg": "", **{f"{SITE_PACKAGES}/{file}": "" for file in files}})
+    if not Path("venv/python").is_symlink():
+        Path("venv/python").symlink_to(os.devnull)
+
+
+def paths(packed: Packed, top: str) -> set[str]:
+    names = {entry.path.removeprefix(top) for entry in packed.version.entries if entry.path.startswith(top)}
+    return {name for name in names if not name.startswith(("wsgiref/", "socketserver.py"))}
+
+
+@pytest.mark.parametrize(
+    ("files", "target", "entry"),
+    [
+        ({"site/main.py": "", "site/index.html": ""}, "site", "main"),
+        ({"manage.py": "", "mysite/wsgi.py": "application = 1", "mysite/asgi.py": ""}, ".", "mysite.wsgi"),
+        ({"flaskr/__init__.py": "def create_app(): ...", "other/__init__.py": ""}, ".", "flaskr"),
+        ({"flaskr/__init__.py": "def create_app(): ..."}, "flaskr", "flaskr"),
+        ({"a/api.py": ""}, "a/api.py:served", "api:served"),
+        ({"a/api.py": ""}, "a.api:make()", "a.api:make()"),
+    ],
+)
+def test_the_entry_is_found(files: dict[str, str], target: str, entry: str) -> None:
+    write(files)
+    packed = pack(target)
+    assert Settings.of(packed.version, packed.read) == Settings("python", entry)
+
+
+def test_a_script_takes_only_what_it_uses_and_says_so() -> None:
+    sent = {"app.py": "import a", "a.py": "from b.c import d", "b/c.py": "", "templates/t.html": ""}
+    write(sent | {"diary.txt": "", "other.py": "", ".env": "", "templates/.secret": ""})
+    packed = pack("app.py")
+    assert paths(packed, "app/") == set(sent)
+    assert packed.lines[1:3] == [
+        "files: a.py, app.py, b/c.py, templates/t.html",
+        "left out: .env, diary.txt, other.py",
+    ]
+    assert "--env-file .env" in packed.lines[3]
+    assert pack("app.py").version.id != packed.version.id
+
+
+def test_requirements_come_from_the_folders_environment_without_compiled_files() -> None:
+    install(
+        "web",
+        "web/__init__.py",
+        "web/fast.py",
+        "web/fast.abi3.so",
+        "web/.token",
+        requires=("Base-Lib>=1", "speed", "unused; extra == 'a'"),
+    )
+    install("base_lib", "base.py")
+    install("speed", "speed/__init__.py", "speed/_core.abi3.so")
+    for name in ("unused", "declared", "plugin"):
+        install(name, f"{name}.py")
+    source = "import web\nINSTALLED_APPS = ['plugin.apps.A']\ntry:\n import speed\nexcept ImportError: ..."
+    write(
+        {"app.py": source, "requirements.txt": "\ufeffDeclared==2\r\n# a\r\n", "tests/a.py": "import speed"}
+    )
+    packed = pack(".")
+    modules = {name for name in paths(packed, "packages/") if "dist-info" not in name}
+    assert modules == {"web/__init__.py", "web/fast.py", "base.py", "declared.py", "plugin.py", "speed.py"}
+    assert b"speed is a compiled package" in read_file(packed.version, "packages/speed.py", packed.read)
+    assert packed.lines[2:] == [
+        "left out: venv",
+        "packages: base_lib 2.0, declared 2.0, plugin 2.0, web 2.0",
+        "left out, because they are compiled: speed",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ({"app.py": "def f():\n import numpy"}, "numpy is a compiled package.* in app.py"),
+        ({"app.py": "import fastapi"}, "pip install fastapi==0.118.3 pydantic==1.10.27"),
+        ({"app.py": "", "a/tls.pem": PEM}, "a/tls.pem.*private key; hosts can read every file"),
+        ({"app.py": "", "me.json": '{"crypto": {"kdf": 1}}'}, "me.json.*key store"),
+        ({"index.html": "", "miner.key": "ab" * 32 + "\n"}, "miner.key.*holds a key"),
+        ({"index.html": "", "build.py": "", "a/users": "SQLite format 3\0"}, "move a/users, build.py out"),
+        ({"readme.txt": ""}, "no index.html, app.py or wsgi.py"),
+        ({"a/wsgi.py": "app = 1", "b/wsgi.py": "app = 1"}, "a.wsgi and b.wsgi .* --entry"),
+    ],
+)
+def test_what_cannot_be_hosted_is_named(files: dict[str, str], reason: str) -> None:
+    install("fastapi", "fastapi/__init__.py", requires=("pydantic",))
+    install("pydantic", "pydantic/__init__.py")
+    write(files)
+    with pytest.raises(CannotHost, match=reason):
+        pack(".")
+
+
+def test_a_link_that_leaves_and_the_size_limit_are_named() -> None:
+    write({"site/index.html": "", "outside": "private"})
+    Path("site/inside").symlink_to("index.html")
+    assert paths(pack("site"), "") == {"app/index.html", "app/inside", "noria/settings.json"}
+    Path("site/link").symlink_to("../outside")
+    with pytest.raises(CannotHost, match=r"site/link.*leaves its folder; copy the target$"):
+        pack("site")
+    Path("site/link").unlink()
+    os.truncate("site/index.html", 129 << 20)
+    with pytest.raises(CannotHost, match="256 MiB, but this one has 258 MiB; its largest file is site/in"):
+        pack("site")
+
+
+def test_a_database_leaves_its_write_ahead_log_only_when_that_is_empty() -> None:
+    write({"app.py": ""})
+    with closing(sqlite3.connect("a.db")) as db:
+        db.executescript("pragma journal_mode = wal; create table t as select 7")
+        with pytest.raises(CannotHost, match=r"a\.db.*wal_checkpoint"):
+            pack(".")
+    packed = pack(".")
+    Path("b.db").write_bytes(read_file(packed.version, "app/a.db", packed.read))
+    with closing(sqlite3.connect("b.db")) as db:
+        assert db.execute("select * from t, pragma_journal_mode").fetchall() == [(7, "delete")]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_variables_are_read_as_people_save_them(encoding: str) -> None:
+    lines = [
+        "# a",
+        "",
+        "export A=x=é ",
+        " B = 'a #b ${c}' # c",
+        r'C="1\n\"2\\n',
+        '3"',
+        "D=",
+        "E=a#b # c",
+        "F= # c",
+        "",
+    ]
+    Path("env").write_bytes("\r\n".join(lines).encode(encoding))
+    expected = {"A": "x=é", "B": "a #b ${c}", "C": '1\n"2\\n\n3', "D": "", "E": "a#b", "F": ""}
+    assert read_variables(Path("env")) == expected
+
+
+@pytest.mark.parametrize("line", ["secret", 'B="secret', "B='a' secret", "B=${secret}", "B=secret\0"])
+def test_a_bad_variable_is_named_without_its_value(line: str) -> None:
+    write({"env": f"A=1\n\n{line}"})
+    with pytest.raises(CannotHost, match=r"line 3 of env|B in env") as caught:
+        read_variables(Path("env"))
+    assert "secret" not in str(caught.value)
+
+
+def test_an_update_counts_only_as_its_owner_signed_it() -> None:
+    owner, root = PrivateKey.generate(), bytes(32)
+    update = Update.decode(Update(1, root).signed(b"a", owner).encode())
+    assert update.is_from(b"a", owner.address)
+    assert not update.is_from(b"b", owner.address)
+    for fields in (
+        (2, root, None, False),
+        (1, b"a" * 32, None, False),
+        (1, root, root, False),
+        (1, root, None, True),
+    ):
+        assert not Update(*fields, update.signature).is_from(b"a", owner.address)
+    for data in (b"", update.encode() + b"\0", Update(0, root).encode(), Update(1, b"a").encode()):
+        with pytest.raises(InvalidVersion):
+            Update.decode(data)
