@@ -142,6 +142,8 @@ _has_enrolled: HashMap[address, bool]
 # Its length when an application asked for a draw.
 _candidates: HashMap[bytes32, uint256]
 _hosted: HashMap[address, DynArray[bytes32, HOSTED_MAX]]
+# The application of each lease.
+_leased: HashMap[bytes32, bytes32]
 # The names of each owner. The zero address has all names.
 name_count: public(HashMap[address, uint256])
 _named: HashMap[address, HashMap[uint256, bytes32]]
@@ -235,18 +237,20 @@ def leave(app: bytes32):
     self._dismiss(app, msg.sender)
 
 @external
-def collect(app: bytes32, time: uint256, members: address[3], rest: bytes32, signatures: Bytes[195], fuel: uint256):
+def collect(app: bytes32, lease: bytes32, time: uint256, members: address[3], rest: bytes32, signatures: Bytes[195], fuel: uint256):
     """
     @notice Pay the sender its rent up to a confirmed head that lists it, and its use as far as the bucket allows.
+    @param lease The head's lease. An earlier one also counts, so that a reset cancels no claim.
     @param time The head's time. No rent is paid for a time more than one day ago.
     @param members The head's members; the third may be zero.
     @param rest The hash of everything else that the members signed.
     @param fuel The sender's cumulative use. What the bucket does not cover can be collected later.
     """
+    assert self._leased[lease] == app, "Hosting: the head is of another application"
     tenure: Tenure = self.tenures[app][msg.sender]
     assert tenure.lease != empty(bytes32) and msg.sender in members, "Hosting: not a host that the head lists"
     assert tenure.left_block == 0 or block.number <= tenure.left_block + CLOSE_BLOCKS, "Hosting: too late to collect"
-    self._require_signed(keccak256(abi_encode(HEAD_TAG, tenure.lease, time, members, rest)), members, signatures)
+    self._require_signed(keccak256(abi_encode(HEAD_TAG, lease, time, members, rest)), members, signatures)
     until: uint256 = min(time, block.timestamp)
     if tenure.left_block != 0:
         until = min(until, tenure.left_time)
@@ -275,7 +279,7 @@ def collect(app: bytes32, time: uint256, members: address[3], rest: bytes32, sig
     self.apps[app].seats[tenure.seat].spent = spent + use
     self.apps[app].seats[tenure.seat].time = block.timestamp
     self.apps[app].escrow = escrow - use
-    if tenure.lease == self.apps[app].lease:
+    if lease == self.apps[app].lease:
         self.apps[app].has_paid = True
     if escrow == 0 and self.apps[app].state == OPEN:
         self._close(app)
@@ -348,6 +352,7 @@ def assign(app: bytes32):
     if lease == empty(bytes32):
         genesis: bytes32 = staticcall Consensus(CONSENSUS).genesis_root()
         lease = keccak256(abi_encode(genesis, chain.id, app, self.apps[app].owner, self.apps[app].draws, hosts))
+        self._leased[lease] = app
         self.apps[app].lease = lease
         self.apps[app].term.hash = lease
         self.apps[app].term.members = hosts
@@ -357,9 +362,11 @@ def assign(app: bytes32):
             host: address = hosts[seat]
             self.apps[app].seats[seat].host = host
             self.apps[app].seats[seat].block = block.number
+            # A host that returns while it could still collect keeps its claim, so that a reset cancels no rent.
+            old: Tenure = self.tenures[app][host]
+            unpaid: uint256 = old.left_time - min(old.rent_until, old.left_time) if block.number <= old.left_block + CLOSE_BLOCKS else 0
             self.tenures[app][host] = Tenure(
-                lease=lease, seat=seat, rent_until=block.timestamp, fuel=self.tenures[app][host].fuel, left_time=0,
-                left_block=0, declined=False,
+                lease=lease, seat=seat, rent_until=block.timestamp - unpaid, fuel=old.fuel, left_time=0, left_block=0, declined=False
             )
             self._hosted[host].append(app)
             log Seated(app=app, host=host)
@@ -478,9 +485,10 @@ def _choose(app: bytes32, seed: bytes32, before: address[3]) -> address[3]:
         count: uint256 = self._candidates[app]
         if count > TRIES:
             for attempt: uint256 in range(TRIES):
-                miner: address = (staticcall MinerRegistry(MINER_REGISTRY).draw(keccak256(abi_encode(seed, attempt)))).miner
-                if miner not in hosts and self.tenures[app][miner].lease == empty(bytes32) and self._weight(app, miner, price) > 0:
-                    hosts = self._fill(hosts, miner)
+                drawn: Drawn = staticcall MinerRegistry(MINER_REGISTRY).draw(keccak256(abi_encode(seed, attempt)))
+                is_fresh: bool = drawn.miner not in hosts and self.tenures[app][drawn.miner].lease == empty(bytes32)
+                if drawn.eligible and is_fresh and self._weight(app, drawn.miner, price) > 0:
+                    hosts = self._fill(hosts, drawn.miner)
                     if empty(address) not in hosts:
                         return hosts
         for i: uint256 in range(min(count, TRIES), bound=TRIES):

@@ -48,7 +48,7 @@ def close_call(app: Hash32) -> bytes:
 
 
 def refund_call(app: Hash32) -> bytes:
-    """Return the escrow to the owner, in a block after ``closing_block + T_CLOSE``."""
+    """Return the escrow to the owner, once the head is above ``closing_block + T_CLOSE``."""
     return Hosting.encode("refund", app)
 
 
@@ -84,4 +84,6 @@ def collect_call(app: Hash32, confirmed: Certificate, fuel: int) -> bytes:
     """Collect rent up to a confirmed head, and use up to the cumulative `fuel` (see `Tenure.fuel`)."""
     head = confirmed.head
     signatures = b"".join(confirmed.signatures[each] for each in head.members)
-    return Hosting.encode("collect", app, head.time, padded(head.members), head.body, signatures, fuel)
+    return Hosting.encode(
+        "collect", app, head.lease, head.time, padded(head.members), head.body, signatures, fuel
+    )
