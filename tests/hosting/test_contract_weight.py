@@ -87,4 +87,4 @@ def test_a_miner_with_only_hosting_credit_proposes_a_block(tmp_path, capsys):
     (folder / "programs" / "spin.wasm").write_bytes(SPIN)
     save_spec(folder, network.spec)
     asyncio.run(_verify(folder, height, []))
-    assert "source        hosting an application\n" in capsys.readouterr().out
+    assert "source        hosting\n" in capsys.readouterr().out
