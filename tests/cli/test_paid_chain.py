@@ -19,8 +19,10 @@ from noria.client.providers.local_network import FILE, HERE
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
 from noria.execution.accounts import dev_accounts
+from noria.primitives.keys import PrivateKey
 from tests.cli.command import DevProcess, noria_dev, noria_here, rpc
 from tests.cli.test_spellings import flags, tree
+from tests.hosting.client.test_backups import BACKUP
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
@@ -40,6 +42,7 @@ PAYING = {
     "miner withdraw": f"--from {ANYONE}",
     "miner wake": f"--from {ANYONE}",
     "miner resume": "--dir m",
+    "miner leave-app": "notes --dir m",
     "miner exit": "--dir m",
     "miner oracle join": "--dir m",
     "miner oracle leave": "--dir m",
@@ -67,6 +70,10 @@ PAYING = {
     "data serve": f"cardio --folder sets {SIGNED}",
     "data ask": f"cardio.dataset risk.py {SIGNED}",
     "data requests": f"--refund {SIGNED}",
+    "deploy": f"program.wasm --name notes {SIGNED}",
+    "app restore": f"notes notes.tar {SIGNED}",
+    "app top-up": f"notes 1NOR {SIGNED}",
+    "app close": f"notes {SIGNED}",
 }
 PAYING_FOR_A_STORED_JOB = {"job cancel", "job dispute"}
 READING = {
@@ -75,6 +82,7 @@ READING = {
     *("miner status", "miner earnings", "miner oracle status", "chain checkpoint"),
     *("child list", "child status", "child add", "oracle list", "oracle verify", "oracle explain"),
     *("oracle request", "data try", "data approve", "data revoke", "data release", "data log", "data list"),
+    *("app status", "app list", "app logs", "app get", "app rollback", "app backup"),
 }
 
 
@@ -101,6 +109,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     owner = dev_accounts()[0].address
     private = create_folder(folder / "sets", folder / "a.csv", {"a.csv": b"age\n"}, rules, bytes(32), owner)
     write_listing(folder / "cardio.dataset", private.listing())
+    BACKUP.save(folder / "notes.tar", PrivateKey(dev_accounts()[0].private_key))
     return folder
 
 

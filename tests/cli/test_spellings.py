@@ -110,7 +110,7 @@ def test_a_group_without_a_command_prints_only_its_help(capsys: pytest.CaptureFi
 def test_the_main_help_has_panels_and_begins_with_a_job(capsys: pytest.CaptureFixture[str]) -> None:
     text = noria_here(capsys, "--help").stdout
     assert all(lazy.panel or lazy.is_alias for lazy in COMMANDS.values())
-    panels = ["Options", "Compute", "Models", "Money", "Mining", "Nodes", "Contracts"]
+    panels = ["Options", "Compute", "Hosting", "Models", "Money", "Mining", "Nodes", "Contracts"]
     assert re.findall(r"╭─ (\w+)", text) == panels
     assert "noria network up" in text
     assert "noria job run" in text

@@ -27,6 +27,7 @@ COMMANDS: Final = {
     "program": Lazy("program.commands:app", "Inspect and publish WebAssembly programs.", "Compute"),
     "runtime": Lazy("runtime:app", "Manage language runtimes, such as Python.", "Compute"),
     "data": Lazy("data:app", "Run approved scripts on private data, or offer your own.", "Compute"),
+    "deploy": Lazy("app.deploy:deploy", "Have three miners host a web application, or update it.", "Hosting"),
     "app": Lazy("app:app", "Try and manage web applications that miners host.", "Hosting"),
     "model": Lazy("model.commands:app", "Serve and manage language models.", "Models"),
     "serve-model": Lazy(

@@ -66,9 +66,9 @@ class Output:
         for path in self.removed:
             entries.pop(path, None)
         for path in {entry.path for entry in version.entries}.intersection(self.removed):
-            entries[_removal(path)] = Entry(_removal(path), 0, ())
+            entries[removal(path)] = Entry(removal(path), 0, ())
         for entry in sorted((*self.changed, *self.added), key=lambda entry: entry.path):
-            entries.pop(_removal(entry.path), None)
+            entries.pop(removal(entry.path), None)
             parent = entry.path.rstrip("/")
             while parent := posixpath.dirname(parent):
                 entries.pop(parent + "/", None)
@@ -105,5 +105,6 @@ def _entry(path: bytes, data: bytes) -> Entry:
     return Entry(path.decode(), int.from_bytes(data[:8], "little"), tuple(chunks))
 
 
-def _removal(path: str) -> str:
+def removal(path: str) -> str:
+    """Return the path at which a state records that a version's file is deleted."""
     return REMOVED + blob_id(path.encode()).hex()

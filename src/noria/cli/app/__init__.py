@@ -8,6 +8,17 @@ from noria.cli.shared.lazy_commands import Lazy, lazy_group
 
 COMMANDS: Final[dict[str, Lazy]] = {
     "run": Lazy("app.run:run", "Serve a web application on this machine, free of charge."),
+    "status": Lazy("app.status:status", "Show an application's hosts, version, state size and money."),
+    "list": Lazy("app.status:list_apps", "List your applications and their money."),
+    "logs": Lazy("app.status:logs", "Show the last lines that the application has logged on its hosts."),
+    "get": Lazy("app.status:get", "Send a request without a gateway, and check the hosts' signatures."),
+    "rollback": Lazy("app.deploy:rollback", "Return to an earlier version, and keep the state."),
+    "backup": Lazy("app.escrow:backup", "Save the code and the state in a file that only you can read."),
+    "restore": Lazy(
+        "app.deploy:restore", "Replace the code and the state with a backup, on newly drawn hosts."
+    ),
+    "top-up": Lazy("app.escrow:top_up", "Add money to an application's escrow."),
+    "close": Lazy("app.escrow:close", "End an application, and take back the rest of its escrow."),
 }
 app = typer.Typer(
     cls=lazy_group(COMMANDS), help="Try and manage web applications that miners host.", no_args_is_help=True

@@ -1,0 +1,170 @@
+"""An owner's transactions. Each step reads the chain first, so a repeated command pays nothing twice."""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from noria.bindings.access import CallReverted, ChainAccess, TransactionRefused
+from noria.bindings.sending import TransactionReverted, TransactionSender
+from noria.execution.system_contracts import HOSTING
+from noria.hosting.heads import SEATS
+from noria.hosting.hub import calls, money
+from noria.hosting.hub.views import App, State, read_app, read_offers
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount, format_amount
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
+
+BLOCK_SECONDS_MAX: Final = 180.0
+YOUNG_BLOCKS: Final = 90
+"""The miners of a new chain may need this long to compile Python, before they offer hosting."""
+RIVAL_BLOCKS: Final = 3
+"""How long another command's equal transaction may take, after ours has failed."""
+
+
+class LeaseError(Exception):
+    """The chain does not allow what an owner wants. The message gives the remedy."""
+
+
+async def find_app(access: ChainAccess, name: str) -> App:
+    """Return an application, or raise `LeaseError`."""
+    if (app := await read_app(access, calls.app_id(name))) is None:
+        raise LeaseError(f"this chain has no application {name}: `noria app list` shows yours")
+    return app
+
+
+class Lease:
+    """The application `name` on the chain, as the account of `key` changes it."""
+
+    def __init__(self, access: ChainAccess, key: PrivateKey, name: str) -> None:
+        self.access, self.key, self.name, self._id = access, key, name, calls.app_id(name)
+        self._sender = TransactionSender(access, key)
+
+    async def read(self) -> App:
+        """Return the application, or raise `LeaseError` unless it is this account's."""
+        app = await find_app(self.access, self.name)
+        if app.owner != self.key.address:
+            raise LeaseError(
+                f"the name {self.name} is taken by {checksum_address(app.owner)}, and you are "
+                f"{checksum_address(self.key.address)}: choose another name, or use that account"
+            )
+        return app
+
+    async def find_open(self) -> App | None:
+        """Return the open application, or None if this account may open it. Raise `LeaseError` otherwise."""
+        app = await read_app(self.access, self._id) and await self.read()
+        if app and app.state == State.CLOSING:
+            raise LeaseError(f"{self.name} is closing: finish that with `noria app close {self.name}`")
+        return app if app and app.state == State.OPEN else None
+
+    async def await_enrolment(self) -> None:
+        """Give the miners of a new chain a minute to offer hosting."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(60):
+                while (number := (await self.access.head()).number) < YOUNG_BLOCKS:
+                    if len(await read_offers(self.access)) >= SEATS:
+                        return
+                    await self._reach(number + 1)
+
+    async def quote(self, price: int | None, allowed: Sequence[Address]) -> int:
+        """Return a price that three hosts accept: by default the median ask, or the highest of `allowed`."""
+        offers = await read_offers(self.access)
+        asks = sorted(ask for miner, ask in offers.items() if miner in allowed or not allowed)
+        if len(asks) < SEATS:
+            raise LeaseError(
+                f"an application needs three hosts, but only {len(asks)} of the {'named ' * bool(allowed)}"
+                "miners can take one: a miner offers hosting with --hosting"
+            )
+        if price is not None and price < asks[SEATS - 1]:
+            raise LeaseError(
+                f"fewer than three hosts accept {format_amount(price)} per fuel: "
+                f"three need --price '{format_amount(asks[SEATS - 1])}'"
+            )
+        return price or max(asks[-1] if allowed else statistics.median_high(asks), asks[SEATS - 1], 1)
+
+    async def check_budget(self, budget: int, price: int, use: int) -> None:
+        """Raise `LeaseError` unless the budget is enough, and the account has it."""
+        if budget < (least := money.least_budget(price, use)):
+            raise LeaseError(
+                f"a budget of {exact_amount(budget)} is too low: eight days' rent and one day's use cost "
+                f"{exact_amount(least)}"
+            )
+        if (balance := await self.access.balance(self.key.address)) <= budget and not await self.find_open():
+            raise LeaseError(
+                f"{checksum_address(self.key.address)} has {exact_amount(balance)}, but needs the budget and "
+                "some gas: send it money, or on a local network run `noria wallet faucet`"
+            )
+
+    async def open(self, budget: int, price: int, use: int, allowed: Sequence[Address]) -> None:
+        """Lock the budget, unless another command has just done so."""
+        call = calls.open_call(self.name, price, use, allowed)
+        await self._bring_about(call, lambda app: app.state == State.OPEN, budget)
+
+    async def reset(self, old: App, allowed: Sequence[Address]) -> None:
+        """Dismiss the hosts of `old`."""
+        await self._bring_about(
+            calls.reset_call(self._id, allowed), lambda app: app.lease_block > old.lease_block
+        )
+
+    async def with_hosts(self) -> App:
+        """Draw the first hosts if they are missing, and return the open application."""
+        if (app := await self.read()).state != State.OPEN:
+            raise LeaseError(f"{self.name} is closed, so it has no hosts")
+        if not any(app.lease):
+            await self._reach(app.draw_block + 2)
+            await self._bring_about(
+                calls.assign_call(self._id), lambda app: any(app.lease), gas=calls.ASSIGN_GAS
+            )
+        return await self.read()
+
+    async def top_up(self, amount: int) -> App:
+        """Add to the escrow of anybody's application."""
+        if (await find_app(self.access, self.name)).state != State.OPEN:
+            raise LeaseError(f"{self.name} is closed: `noria deploy` with --budget opens it again")
+        await self._sender.send_call(HOSTING, calls.top_up_call(self._id), amount)
+        return await find_app(self.access, self.name)
+
+    async def close(self) -> App:
+        """End the application."""
+        await self._bring_about(calls.close_call(self._id), lambda app: app.state != State.OPEN)
+        return await self.read()
+
+    async def refund(self, after_block: int) -> int:
+        """Take the escrow back after a block. Return the amount, or 0 if somebody has sent it already."""
+        await self._reach(after_block + 1)
+        app = await self.read()
+        await self._bring_about(calls.refund_call(self._id), lambda app: app.state != State.CLOSING)
+        return app.escrow if app.state == State.CLOSING else 0
+
+    async def _reach(self, number: int) -> None:
+        head = await self.access.head()
+        while head.number < number:
+            try:
+                async with asyncio.timeout(BLOCK_SECONDS_MAX):
+                    old = head.number
+                    while head.number <= old:
+                        head = await self.access.wait_head(old, BLOCK_SECONDS_MAX)
+            except TimeoutError:
+                raise LeaseError("the chain makes no blocks: repeat the command when it does") from None
+
+    async def _bring_about(
+        self, call: bytes, holds: Callable[[App], bool], value: int = 0, gas: int | None = None
+    ) -> None:
+        """Send a call unless its effect holds. A rival's call, or a killed command's, may get there first."""
+
+        async def is_done() -> bool:
+            return bool(await read_app(self.access, self._id)) and holds(await self.read())
+
+        if await is_done():
+            return
+        try:
+            await self._sender.send_call(HOSTING, call, value, gas=gas)
+        except (CallReverted, TransactionReverted, TransactionRefused) as error:
+            if not await is_done():
+                await self._reach((await self.access.head()).number + RIVAL_BLOCKS)
+            if not await is_done():
+                raise LeaseError(f"{error}; `noria app status {self.name}` shows your money") from None

@@ -1,0 +1,227 @@
+"""What an owner asks of an application's hosts. It keeps nothing on the owner's machine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+import msgspec
+
+from noria.hosting import messages
+from noria.hosting.client.backups import Backup
+from noria.hosting.heads import Certificate, InvalidCertificate
+from noria.hosting.hosts import Hosts
+from noria.hosting.hub.views import App
+from noria.hosting.links import Links
+from noria.hosting.messages import CALL_SECONDS, CHUNKS_MAX, Call, MalformedAppMessage, Status
+from noria.hosting.state import removal
+from noria.hosting.version import FILES, InvalidVersion, Update
+from noria.network.errors import TransportError
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Hash32
+from noria.work.files.manifest import Folder
+from noria.work.ids import BlobId
+
+ANSWER_SECONDS: Final = 10.0
+PAUSE_SECONDS: Final = 0.5
+_FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
+_T = TypeVar("_T")
+
+
+class HostsFailed(Exception):
+    """The hosts have not done what the owner asked."""
+
+
+class StartFailed(Exception):
+    """A version's start-up has failed on the hosts. The message is its untrusted log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The hosts' answers, the faults of the others, and the newest confirmed head with its update."""
+
+    answers: dict[Address, Status]
+    faults: dict[Address, str]
+    confirmed: Certificate | None
+    update: Update | None
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether no host can hold a version or a state."""
+        return not self.faults and self.update is None
+
+    @property
+    def problem(self) -> str:
+        """The distinct reasons why hosts gave no answer."""
+        return "; ".join(sorted(set(self.faults.values()))) or "it has no version yet"
+
+
+class Owner:
+    """Calls the hosts of `app`. Without a `key`, only `survey` works."""
+
+    def __init__(self, links: Links, app: App, key: PrivateKey | None = None) -> None:
+        self._links, self._hosts, self.app, self._key = links, Hosts(links), app, key
+        digest = messages.caller_digest(links.access.genesis_root, links.transport.peer_id)
+        self._caller = key.sign(digest) if key else b""
+        self.uploaded = 0
+        """The bytes of chunks sent to all hosts."""
+
+    async def survey(self) -> Survey:
+        """Ask every host for its status."""
+        answers, faults = await self._ask_all(messages.GetStatus(), Status)
+        heads = [found for each in answers.values() if (found := self._checked(each.confirmed))]
+        newest = max(heads, key=lambda each: each.head.counter, default=None)
+        return Survey(answers, faults, newest, newest and self._signed(newest.head.roots.update))
+
+    def versions(self, survey: Survey) -> list[Update]:
+        """Return the versions that hosts keep, newest first. Only the owner's signatures count."""
+        kept = (self._signed(data) for each in survey.answers.values() for data in each.versions)
+        return sorted(set(filter(None, kept)), key=lambda update: -update.number)
+
+    async def folder(self, root: Hash32) -> Folder:
+        """Download a manifest."""
+        return Folder.parse((await self._download([BlobId(root)]))[BlobId(root)])
+
+    async def install(
+        self,
+        version: Folder,
+        chunks: Mapping[BlobId, bytes],
+        *,
+        is_static: bool,
+        seconds: float,
+        state: Folder | None = None,
+    ) -> Certificate:
+        """Make the hosts serve a version, unless they serve equal files. Return a head that shows it.
+
+        It uploads the `chunks` that hosts lack, and tries for `seconds` besides that.
+        """
+        assert self._key
+        deadline, order, turn = time.monotonic() + seconds, None, 0
+        while True:
+            survey = await self.survey()
+            problem, number = survey.problem, survey.update.number if survey.update else 0
+            if survey.confirmed and survey.update:
+                is_equal = not state and (await self.folder(survey.update.root)).entries == version.entries
+                # A lone host may be behind.
+                if (is_equal and len(survey.answers) > 1) or survey.update == order:
+                    return survey.confirmed
+            if order and number >= order.number:
+                raise HostsFailed(
+                    f"another command has just installed version {number}: repeat yours if it should win"
+                )
+            if hosts := list(survey.answers):
+                folders, began = [version, state] if state else [version], time.monotonic()
+                await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
+                deadline += 0 if order else time.monotonic() - began
+                order = Update(number + 1, version.id, state and state.id, is_static).signed(
+                    self.app.lease, self._key
+                )
+                try:
+                    body = messages.Install(order.encode())
+                    answer = await self._ask(hosts[turn % len(hosts)], body, messages.Response, CALL_SECONDS)
+                    problem = answer.data[-4000:].decode(errors="replace")
+                    if (found := self._checked(answer.confirmed)) and not found.head.refusal:
+                        if (now := self._signed(found.head.roots.update)) == order:
+                            return found
+                        if now == survey.update:
+                            raise StartFailed(problem)
+                except _FAULTS as error:
+                    problem = str(error) or "a host did not answer"
+            if time.monotonic() > deadline:
+                raise HostsFailed(
+                    f"the hosts have not confirmed the version ({problem:.300}): see `noria app status "
+                    f"{self.app.name}`, and repeat the command, which pays nothing twice"
+                )
+            turn += 1
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def hidden(self, version: Folder, certificate: Certificate) -> list[str]:
+        """Return the version's files that the application does not see, because it has changed them."""
+        state = {entry.path: entry for entry in (await self.folder(certificate.head.roots.state)).entries}
+        hidden = (e for e in version.entries if state.get(e.path, e) != e or removal(e.path) in state)
+        return [entry.path.removeprefix(FILES) for entry in hidden]
+
+    async def backup(self, survey: Survey) -> Backup:
+        """Download the files of the newest head that may be confirmed."""
+        if not (newest := survey.confirmed) or not survey.update:
+            raise HostsFailed(f"no host gives a backup of {self.app.name}: {survey.problem}")
+        newest = _signed_by_all(survey.answers, newest)
+        version = await self.folder(newest.head.roots.version)
+        state = await self.folder(newest.head.roots.state)
+        return Backup(newest, version, state, await self._download([*{**state.chunks, **version.chunks}]))
+
+    async def logs(self) -> tuple[list[tuple[int, bytes]], dict[Address, str]]:
+        """Return the last entries of all hosts by time, and the hosts' faults. A write appears once."""
+        answers, faults = await self._ask_all(messages.GetLogs(), messages.Logs)
+        entries = Counter[tuple[int, bytes]]()
+        for each in answers.values():
+            entries |= Counter(entry[1:] for entry in each.entries)
+        return sorted(entries.elements(), key=lambda entry: entry[0]), faults
+
+    async def _upload(self, host: Address, folders: Sequence[Folder], chunks: Mapping[BlobId, bytes]) -> None:
+        """Send a host what it lacks. If that fails, it can still copy the chunks from the others."""
+        with suppress(*_FAULTS):
+            for folder in folders:
+                missing = await self._ask(
+                    host, messages.Offer(folder.manifest), messages.Missing, CALL_SECONDS
+                )
+                wanted = [chunks[each] for each in dict.fromkeys(missing.ids) if each in chunks]
+                for at in range(0, len(wanted), CHUNKS_MAX):
+                    batch = tuple(wanted[at : at + CHUNKS_MAX])
+                    await self._links.call(host, Call(self.app.name, messages.Chunks(batch), self._caller))
+                    self.uploaded += sum(map(len, batch))
+
+    async def _download(self, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
+        return await self._hosts.chunks(self.app.name, tuple(ids), self._caller)
+
+    async def _ask(self, host: Address, body: messages.Body, kind: type[_T], seconds: float) -> _T:
+        async with asyncio.timeout(seconds):
+            return messages.decode(
+                await self._links.call(host, Call(self.app.name, body, self._caller)), kind
+            )
+
+    async def _ask_all(
+        self, body: messages.Body, kind: type[_T]
+    ) -> tuple[dict[Address, _T], dict[Address, str]]:
+        answers, faults = {}, {}
+
+        async def ask(host: Address) -> None:
+            try:
+                answers[host] = await self._ask(host, body, kind, ANSWER_SECONDS)
+            except _FAULTS as error:
+                faults[host] = str(error) or "a host did not answer"
+
+        await asyncio.gather(*map(ask, self.app.hosts))
+        return answers, faults
+
+    def _checked(self, data: bytes) -> Certificate | None:
+        with suppress(InvalidCertificate):
+            return Certificate.checked(data, self.app.lease, self.app.hosts)
+        return None
+
+    def _signed(self, data: bytes) -> Update | None:
+        with suppress(InvalidVersion):
+            return update if (update := Update.decode(data)).is_from(self.app.lease, self.app.owner) else None
+        return None
+
+
+def _signed_by_all(answers: Mapping[Address, Status], confirmed: Certificate) -> Certificate:
+    """Return a later head that all answering members have signed or continued, or else `confirmed`.
+
+    The silent members may have confirmed that head, and released its response, without their knowledge.
+    """
+    members, signed = [host for host in confirmed.head.members if host in answers], []
+    for host in members:
+        with suppress(msgspec.DecodeError, RecursionError):
+            found = msgspec.msgpack.decode(answers[host].pending, type=Certificate)
+            head = found.head
+            if head.lease == confirmed.head.lease and found.has(host) and found.has(head.members[0]):
+                signed.append(found)
+    first = min(signed, key=lambda each: each.head.counter, default=confirmed)
+    agree = sum(first.head.hash in (each.head.hash, each.head.parent) for each in signed)
+    return first if agree == len(members) and first.head.counter > confirmed.head.counter else confirmed

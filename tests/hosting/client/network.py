@@ -1,0 +1,79 @@
+"""Real nodes that host, and an owner who uses the ``noria`` command."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from noria.execution.accounts import dev_accounts
+from noria.execution.contract import Hosting
+from noria.execution.spec.chain_spec import ChainSpec
+from noria.node.devnet.creation import NetworkPlan, make_network
+from noria.node.devnet.layout import Network, NodeEntry
+from tests.cli.command import noria
+from tests.node.networks import LEADER_GRANTS, QUICK, call, started, wait_for
+
+SECONDS = 180
+
+
+@dataclass
+class Owner:
+    network: Network
+    key_file: Path
+
+    def words(self, *words) -> list[str]:
+        signs = words[1] not in ("status", "get")
+        key = ("--private-key-file", self.key_file) if signs else ()
+        return [*map(str, (*words, *key)), "--node", self.network.nodes[0].rpc_url]
+
+    def run(self, *words):
+        return noria(*self.words(*words))
+
+    def says(self, *words) -> str:
+        done = self.run(*words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def json(self, *words):
+        return json.loads(self.says(*words, "--json"))
+
+    def members(self, name: str) -> list[NodeEntry]:
+        """Return the hosts that answer and sign, with the leader first."""
+        hosts = self.json("app", "status", name)["hosts"]
+        nodes = {node.address.lower(): node for node in self.network.nodes}
+        return [
+            nodes[address.lower()]
+            for role in ("leader", "member")
+            for address, host in hosts.items()
+            if host["answers"] and host["role"] == role
+        ]
+
+
+@contextmanager
+def hosting_network(folder: Path, nodes: int, *, first_hosts: bool) -> Iterator[Owner]:
+    """Run a network whose first node is a gateway, and finalises the chain alone if all others die."""
+
+    def make() -> Network:
+        plan = NetworkPlan(nodes=nodes, units=1, workers=1, parameters=QUICK, gateway=0)
+        network = make_network(folder / "network", plan)
+        spec = ChainSpec.load(network.spec)
+        first, *others = spec.miners
+        factor = LEADER_GRANTS * len(others)
+        first = replace(first, grant=first.grant * factor, bond=first.bond * factor)
+        network.spec.write_bytes(replace(spec, miners=(first, *others)).to_json())
+        for node in network.nodes[0 if first_hosts else 1 :]:
+            with network.config(node).open("a") as config:
+                config.write("hosting = true\n")
+        return network
+
+    (key_file := folder / "key").write_text(dev_accounts()[0].private_key.hex())
+    with started(make) as network:
+        query = {"to": f"0x{Hosting.address.hex()}", "data": f"0x{Hosting.encode('miner_count').hex()}"}
+        hosts = nodes - (not first_hosts)
+        wait_for(
+            "all hosts enrol",
+            lambda: int(call(network.nodes[0], "eth_call", query, "latest"), 16) == hosts,
+            SECONDS,
+        )
+        yield Owner(network, key_file)

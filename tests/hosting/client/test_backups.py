@@ -1,0 +1,100 @@
+"""A backup holds the newest write that may be confirmed, and only an unchanged one loads."""
+
+import io
+import stat
+import tarfile
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from noria.hosting.client.backups import Backup, InvalidBackup
+from noria.hosting.client.owner import _signed_by_all
+from noria.hosting.heads import Certificate, Head, Roots
+from noria.work.files.manifest import Entry, Folder
+from noria.work.ids import blob_id
+from tests.hosting.chain import OWNER, STRANGER, miner_key
+
+LEADER, SECOND, THIRD = HOSTS = [miner_key(number) for number in range(3)]
+PIECES = (b"a" * 4096, b"tail", b"code")
+FIRST, TAIL, CODE = map(blob_id, PIECES)
+VERSION = Folder([Entry("app/app.py", 4, (CODE,)), Entry("app/__init__.py", 0, ())], 4096, b"salt")
+STATE = Folder([Entry("app/notes.db", 4100, (FIRST, TAIL)), Entry("app/empty/", 0, ())], 4096, b"key")
+HEAD = Head(b"l" * 32, tuple(key.address for key in HOSTS), counter=7, roots=Roots(VERSION.id, STATE.id))
+
+
+def signed(head, *keys):
+    return Certificate(head, {key.address: key.sign(head.hash) for key in keys})
+
+
+BACKUP = Backup(signed(HEAD, *HOSTS), VERSION, STATE, {blob_id(piece): piece for piece in PIECES})
+
+
+@pytest.fixture
+def file(tmp_path):
+    BACKUP.save(tmp_path / "notes.tar", OWNER)
+    return tmp_path / "notes.tar"
+
+
+def test_a_backup_is_a_private_tar_file_that_loads_again(file):
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    with tarfile.open(file) as archive:
+        assert archive.extractfile("state/app/notes.db").read() == PIECES[0] + PIECES[1]
+    assert Backup.load(file, OWNER.address) == BACKUP
+    with pytest.raises(InvalidBackup, match="another account saved it"):
+        Backup.load(file, STRANGER.address)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "problem"),
+    [
+        ("state/app/notes.db", PIECES[0] + b"Tail", "'state/app/notes.db' differs from its head"),
+        ("version/app/app.py", None, "it lacks 'version/app/app.py'"),
+        ("state/app/more", b"", "its head does not name 'state/app/more'"),
+        ("state/../../outside", b"", "has '..' in its path"),
+        ("proof/state", Folder([], 4096).manifest, "its state differs from its head"),
+        ("proof/head", signed(replace(HEAD, counter=8), *HOSTS).encode(), "its head was altered"),
+    ],
+    ids=["changed", "missing", "added", "dots", "manifest", "head"],
+)
+def test_an_altered_backup_is_rejected(file, name, content, problem):
+    with tarfile.open(file) as archive:
+        members = [(each, (archive.extractfile(each) or io.BytesIO()).read()) for each in archive]
+    members = [each for each in members if each[0].name != name] + [(tarfile.TarInfo(name), content)]
+    with tarfile.open(file, "w") as archive:
+        for member, data in members:
+            if data is not None:
+                member.size = len(data)
+                archive.addfile(member, io.BytesIO(data))
+    with pytest.raises(InvalidBackup, match=problem):
+        Backup.load(file, OWNER.address)
+
+
+@pytest.mark.parametrize("length", [0, 100, 700, 3000, 8000])
+def test_a_truncated_backup_is_rejected(file, length):
+    file.write_bytes(file.read_bytes()[:length])
+    with pytest.raises(InvalidBackup, match="not an unchanged file"):
+        Backup.load(file, OWNER.address)
+
+
+CHILD = replace(HEAD, counter=8, parent=HEAD.hash)
+GRANDCHILD = replace(HEAD, counter=9, parent=CHILD.hash)
+
+
+@pytest.mark.parametrize(
+    ("pending", "taken"),
+    [
+        ({SECOND: signed(CHILD, LEADER, SECOND)}, CHILD),
+        ({SECOND: signed(CHILD, SECOND)}, HEAD),
+        ({SECOND: signed(replace(CHILD, lease=b"o" * 32), LEADER, SECOND)}, HEAD),
+        ({SECOND: signed(replace(HEAD, counter=6), LEADER, SECOND)}, HEAD),
+        ({LEADER: signed(CHILD, LEADER), THIRD: None}, HEAD),
+        ({LEADER: signed(GRANDCHILD, LEADER), SECOND: signed(CHILD, LEADER, SECOND)}, CHILD),
+    ],
+    ids=["lone survivor", "not the leader's", "other lease", "older", "one has not signed", "one is ahead"],
+)
+def test_a_backup_takes_a_write_that_the_silent_members_may_have_confirmed(pending, taken):
+    answers = {
+        key.address: SimpleNamespace(pending=each.encode() if each else b"") for key, each in pending.items()
+    }
+    assert _signed_by_all(answers, BACKUP.certificate).head == taken
