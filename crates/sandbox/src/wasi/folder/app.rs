@@ -82,9 +82,13 @@ impl Folder {
         let taken: BTreeSet<&str> = above.entries.iter().flat_map(|entry| with_parents(&entry.path)).collect();
         let has_removals = taken.contains("noria/removed/");
         merged.entries.retain(|Entry { path, .. }| {
-            let is_hidden = with_parents(path).any(|part| taken.contains(part.trim_end_matches('/')))
-                || taken.contains(&*format!("{path}/"))
-                || has_removals && taken.contains(&*format!("noria/removed/{:x}", blob_id(path.as_bytes())));
+            // Nothing clashes below a directory that the state lacks.
+            let part = with_parents(path).find(|part| !part.ends_with('/') || !taken.contains(part));
+            let is_hidden = part.is_some_and(|part| match part.strip_suffix('/') {
+                Some(directory) => taken.contains(directory),
+                None => taken.contains(part) || taken.contains(&*format!("{part}/")),
+            }) || has_removals
+                && taken.contains(&*format!("noria/removed/{:x}", blob_id(path.as_bytes())));
             !is_hidden || path.starts_with(RESERVED)
         });
         let version_entries = merged.entries.len();
@@ -238,6 +242,15 @@ impl Mount {
         for (tag, path) in self.app.iter().flat_map(|app| &app.watched) {
             record(&mut output, *tag, path, b"")?;
         }
+        if !self.tree.is_intact(&self.chunks.manifest) {
+            self.compare(&mut output, meter)?;
+        }
+        meter.charge(price::copy(output.len() as u64))?;
+        Ok(output)
+    }
+
+    /// Records how the tree differs from the manifest.
+    fn compare(&mut self, output: &mut Vec<u8>, meter: &mut Meter) -> Result<(), Stop> {
         let (found, manifest) = (self.below(ROOT, "", meter)?, self.chunks.manifest.clone());
         let mut before = BTreeMap::new();
         for entry in manifest.entries.iter().filter(|entry| !entry.path.starts_with(RESERVED)) {
@@ -257,7 +270,7 @@ impl Mount {
                     let (id, bytes) = contents.chunk(number, &mut self.chunks, meter)?;
                     let is_old = old.flatten().is_some_and(|old| old.chunks.get(number as usize) == Some(&id));
                     if !bytes.is_empty() && !is_old && sent.insert(id) {
-                        record(&mut output, b'c', &id.0, &bytes)?;
+                        record(output, b'c', &id.0, &bytes)?;
                     }
                     ids.push(id);
                 }
@@ -269,11 +282,9 @@ impl Mount {
                 // Only a directory that is new, or that has lost its last entry, needs an entry of its own.
                 continue;
             }
-            record(&mut output, if old.is_some() { b'=' } else { b'+' }, path.as_bytes(), &data)?;
+            record(output, if old.is_some() { b'=' } else { b'+' }, path.as_bytes(), &data)?;
         }
-        before.keys().try_for_each(|path| record(&mut output, b'-', path.as_bytes(), b""))?;
-        meter.charge(price::copy(output.len() as u64))?;
-        Ok(output)
+        before.keys().try_for_each(|path| record(output, b'-', path.as_bytes(), b""))
     }
 }
 

@@ -74,8 +74,12 @@ impl Contents {
 
     /// Whether this is the folder's file at `path`, as the unit found it.
     pub(super) fn is_original(&self, path: &str, manifest: &Manifest) -> bool {
-        let entry = self.entry.map(|entry| &manifest.entries[entry]);
-        entry.is_some_and(|entry| self.held() == 0 && self.size == entry.size && *entry.path == *path)
+        self.is_intact(manifest) && self.entry.is_some_and(|entry| *manifest.entries[entry].path == *path)
+    }
+
+    /// Whether this is one of the folder's files, with all its bytes.
+    pub(super) fn is_intact(&self, manifest: &Manifest) -> bool {
+        self.entry.is_some_and(|entry| self.held() == 0 && self.size == manifest.entries[entry].size)
     }
 
     /// The bytes that count against a limit. Holes count, so a limit also bounds the number of pages.

@@ -86,6 +86,8 @@ pub(super) struct Tree {
     pub(super) added: usize,
     /// The bytes that an application's files may hold before `ENOSPC`.
     pub(super) room: u64,
+    /// Whether an entry of the folder has lost its name.
+    has_lost: bool,
 }
 
 impl Node {
@@ -213,6 +215,7 @@ impl Tree {
     fn unlink(&mut self, index: usize, meter: &Meter) {
         let node = &mut self.nodes[index];
         let (Some(parent), name, serial) = (node.parent.take(), node.name.clone(), node.serial) else { return };
+        self.has_lost |= !node.is_added;
         self.nodes[parent].touch(meter);
         if let Kind::Directory(Directory { names, listing }) = &mut self.nodes[parent].kind {
             names.remove(&name);
@@ -246,6 +249,16 @@ impl Tree {
     pub(super) fn entry(&self, directory: usize, name: &str) -> Option<usize> {
         let Kind::Directory(Directory { names, .. }) = &self.nodes[directory].kind else { return None };
         names.get(name).copied()
+    }
+
+    /// Whether everything outside `/tmp` is as the unit found it.
+    pub(super) fn is_intact(&self, manifest: &Manifest) -> bool {
+        let mut named = self.nodes.iter().filter(|node| node.area == Area::Output && node.parent.is_some());
+        !self.has_lost
+            && named.all(|node| match &node.kind {
+                Kind::File(contents) => contents.is_intact(manifest),
+                _ => !node.is_added,
+            })
     }
 
     /// The relative path of a node, unless it was removed.
