@@ -96,6 +96,12 @@ class Cluster:
         answer = await links.call(miner, wire.Call(name, body, key.sign(digest) if key else b""))
         return answer if kind is None else wire.decode(answer, kind)
 
+    async def visit(self, miner: bytes, request: bytes, name="notes", links=None, **fields) -> wire.Response:
+        """Send a request to one host, as a gateway that checks nothing."""
+        fields = {"time": int(time.time()), "is_read": request.startswith(b"GET"), **fields}
+        body = wire.Visit(request, nonce=secrets.token_bytes(16), **fields)
+        return await self.ask(miner, body, wire.Response, name, key=None, links=links)
+
     async def install(
         self, version: Folder, read: Callable[[bytes], bytes], number=1, name="notes", **fields
     ) -> tuple[Certificate, bytes]:

@@ -10,6 +10,11 @@ from noria.work.ids import blob_id
 from tests.work.modules import const, leb, name, section
 
 HEAD = b"HTTP/1.1 200 OK\r\n\r\n"
+GET = b"GET / HTTP/1.1\r\n\r\n"
+
+
+def post(number: int) -> bytes:
+    return b"POST / HTTP/1.1\r\n\r\n%04d" % number
 
 
 def version_of(files: Mapping[str, bytes], kind: str) -> tuple[Folder, Callable[[bytes], bytes]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,6 +18,7 @@ from noria.work.ids import BlobId
 OLD_CHUNK_SECONDS: Final = 60.0
 STORE_BYTES_MAX: Final = 3 << 30
 """Room for five versions, two uploads and four states. Above it, uploads and old chunks must go."""
+FREE_BYTES_MIN: Final = 1 << 30
 LOG_BYTES_MAX: Final = 10 << 20
 LOG_ENTRY_BYTES_MAX: Final = 16 << 10
 LOG_PAGE: Final = 200
@@ -97,10 +99,10 @@ class AppStore:
 
     @property
     def is_full(self) -> bool:
-        """Whether the pages in use exceed `STORE_BYTES_MAX`."""
+        """Whether the store is too large, or leaves the node too little of the disk."""
         pages = "pragma_page_count, pragma_freelist_count, pragma_page_size"
         ((size,),) = self._query(f"SELECT (page_count - freelist_count) * page_size FROM {pages}")
-        return bool(size > STORE_BYTES_MAX)
+        return size > STORE_BYTES_MAX or shutil.disk_usage(self._path).free < FREE_BYTES_MIN
 
     def sweep(self, roots: Iterable[FolderId], now: float) -> None:
         """Delete the chunks that none of these folders has used in the sweeps of the last minute."""
