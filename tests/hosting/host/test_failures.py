@@ -143,9 +143,10 @@ async def test_hosts_collect_and_keep_a_closed_application_until_it_is_final_and
 async def test_a_reported_wrong_read_fails_its_signer_and_a_right_one_does_not(tmp_path):
     async with hosting_cluster(tmp_path, 3, QUICK) as cluster:
         hosts = await cluster.open()
-        head = (await cluster.install(*list_app()))[0].head
+        await cluster.install(*list_app())
+        head = wire.decode((await cluster.visit(hosts[0], post(1))).confirmed, Certificate).head
         visit = wire.Visit(GET, int(time.time()), bytes(16), at=head.hash, is_read=True)
-        for signer, response in ((hosts[1], blake3(HEAD)), (hosts[2], blake3(b"a lie"))):
+        for signer, response in ((hosts[1], blake3(HEAD + b"0001")), (hosts[2], blake3(b"a lie"))):
             signature = cluster.chain.miners[signer].sign(wire.read_digest(head.hash, visit, response))
             for host in hosts[:2]:
                 await cluster.ask(host, wire.Report(visit, response, signature), key=None)

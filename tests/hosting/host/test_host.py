@@ -131,16 +131,15 @@ async def test_the_log_has_no_queries_or_cookies(cluster, hosts):
 
 
 async def test_a_visitor_cannot_drain_the_budget(cluster):
-    chain, bucket = cluster.chain, 2_000_000
+    chain, bucket = cluster.chain, 400_000
     hosts = await cluster.open(use=3 * bucket * PRICE)
     await cluster.install(*list_app())
+    await cluster.visit(hosts[0], post(0))
     start = await chain.app()
     for host in hosts:
         # Each request comes from a new gateway.
-        for served in range(200):
-            if (await cluster.visit(host, GET, links=cluster.links())).status == 429:
-                break
-        assert 2 < served < 199
+        statuses = [(await cluster.visit(host, GET, links=cluster.links())).status for _ in range(25)]
+        assert (statuses[:5], statuses[-5:]) == ([0] * 5, [429] * 5)
     assert (await cluster.visit(hosts[0], post(1))).status == 429
     forwarded = await cluster.visit(hosts[1], post(2))
     assert wire.decode(forwarded.confirmed, Certificate).head.refusal == 429

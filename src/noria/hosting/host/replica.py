@@ -50,6 +50,7 @@ from noria.work.receipts import Status as Outcome
 TICK_SECONDS: Final = 0.1
 RUN_SECONDS: Final = 30.0
 SWEEP_SECONDS: Final = 20
+EVENTS_MAX: Final = 256
 VERSIONS_KEPT: Final = 5
 STORAGE_ERRORS: Final = (sqlite3.Error, OSError)
 RUN_ERRORS: Final = (MachineFailure, ChunksMissing, InvalidFolder, KeyError, *STORAGE_ERRORS)
@@ -93,7 +94,7 @@ class Replica:
         self._member = Member(
             tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + loop_time()
         )
-        self._events: asyncio.Queue[events.Event] = asyncio.Queue(64)
+        self._events: asyncio.Queue[events.Event] = asyncio.Queue()
         self._tickets = count()
         self._reads: dict[int, asyncio.Future[Serve]] = {}
         self._writes: dict[Hash32, tuple[asyncio.Future[Reply], str | None]] = {}
@@ -130,22 +131,22 @@ class Replica:
         """The updates whose versions this host keeps, newest first."""
         return self._versions
 
-    async def follow(self, app: App, final: App | None, *, is_seated: bool) -> None:
+    def follow(self, app: App, final: App | None, *, is_seated: bool) -> None:
         """Take the application's state in the newest block and in the final one."""
         self.app, self.is_seated = app, is_seated
-        await self.put(events.View(_seats(app), _seats(final) if final and any(final.lease) else None))
+        self.put(events.View(_seats(app), _seats(final) if final and any(final.lease) else None))
 
-    async def put(self, event: events.Event) -> None:
-        """Pass an event to the rules."""
-        if self.is_seated:
-            await self._events.put(event)
+    def put(self, event: events.Event) -> None:
+        """Pass an event to the rules. It is lost if too many wait for the disk."""
+        if self.is_seated and self._events.qsize() < EVENTS_MAX:
+            self._events.put_nowait(event)
 
     async def read(self) -> Serve:
         """Wait for the head at which a read runs."""
         ticket = next(self._tickets)
         self._reads[ticket] = answer = asyncio.get_running_loop().create_future()
         try:
-            await self.put(events.Read(ticket))
+            self.put(events.Read(ticket))
             return await answer
         finally:
             del self._reads[ticket]
@@ -157,7 +158,7 @@ class Replica:
         answer: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         self._writes[write.stamp] = answer, gateway
         try:
-            await self.put(events.Submit(write))
+            self.put(events.Submit(write))
             return await answer
         finally:
             del self._writes[write.stamp]
@@ -213,10 +214,8 @@ class Replica:
                 self._tasks.spawn(self._prove(action))
             case Change():
                 self._tools.transact(calls.change_call(self.app.id, action))
-            case events.Draw(term, _, signatures):
-                self._tools.transact(
-                    calls.draw_call(self.app.id, [signatures[each] for each in term.members])
-                )
+            case events.Draw(term=term, signatures=signed):
+                self._tools.transact(calls.draw_call(self.app.id, [signed[each] for each in term.members]))
             case Reply(stamp) if stamp in self._writes and not self._writes[stamp][0].done():
                 self._writes[stamp][0].set_result(action)
             case Serve(ticket) if ticket in self._reads and not self._reads[ticket].done():
@@ -230,7 +229,7 @@ class Replica:
         del self._notes[host]
 
     async def _prove(self, task: events.Prove) -> None:
-        await self._events.put(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
+        self._events.put_nowait(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
 
     async def _run(self, run: Run) -> None:
         finished = Finished(None)
@@ -243,7 +242,7 @@ class Replica:
             is_known = isinstance(error, RUN_ERRORS)
             _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
             await asyncio.sleep(TICK_SECONDS)
-        await self._events.put(finished)
+        self._events.put_nowait(finished)
 
     async def _apply(self, run: Run) -> Finished:
         roots, write, version, state = run.roots, run.write, None, None
@@ -309,7 +308,7 @@ class Replica:
 
     async def _tick(self) -> None:
         while True:
-            await self.put(events.Tick(time.time(), secrets.token_bytes(32)))
+            self.put(events.Tick(time.time(), secrets.token_bytes(32)))
             await asyncio.sleep(TICK_SECONDS)
 
     async def _tidy(self) -> None:

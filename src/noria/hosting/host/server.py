@@ -56,7 +56,7 @@ class HostServer:
             caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
             is_owner, is_host = caller == replica.app.owner, caller in replica.app.hosts
             if caller and is_host and isinstance(call.body, wire.Replicate):
-                await replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
+                replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
                 return b""
             # Strangers cannot take the places of the owner and the hosts.
             with self._place(request.peer, (call.name, is_owner or is_host)):
@@ -160,7 +160,7 @@ class HostServer:
             raise Refusal("no host has signed this read")
         own = await self._visit(replica, visit, peer)
         if own.status == 409 or (own.signature and blake3(own.data) != report.response):
-            await replica.put(events.Caught(host))
+            replica.put(events.Caught(host))
 
 
 async def _write(replica: Replica, write: Write, gateway: str | None) -> Response:

@@ -115,38 +115,31 @@ class Host:
                 self._report(f"{self._path(app)} is unusable ({error}): free disk space, or delete the file")
 
     async def _follow(self, app_id: Hash32, head: Head, *, is_seated: bool) -> None:
-        app, tenure = (
-            await views.read_app(self._access, app_id),
-            await views.read_tenure(self._access, app_id, self._me),
-        )
+        app = await views.read_app(self._access, app_id)
+        tenure, final = await views.read_tenure(self._access, app_id, self._me), None
         if app is None or tenure is None:
             return
-        final = None
         with suppress(views.NoHosting):
             final = await views.read_app(self._final, app_id)
-        if (replica := self.replicas.get(app_id)) is None:
-            replica = await self._open(app)
+        replica = self.replicas.get(app_id) or await self._open(app)
         # To a node that replays old blocks, an earlier lease would look like a reset.
         is_current = head.timestamp > time.time() - CURRENT_SECONDS
-        is_seated &= self._me in app.hosts and (
-            is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
-        )
-        if is_seated:
+        is_known = is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
+        replica.follow(app, final, is_seated=is_seated and is_known and self._me in app.hosts)
+        if replica.is_seated:
             level = app.bucket(self._me, max(head.timestamp, int(time.time())))
             replica.meter.follow(app.use // 3 // app.price, level // app.price, tenure.fuel, loop_time())
             if app.can_assign(head.number):
                 self._transact(calls.assign_call(app_id), gas=calls.ASSIGN_GAS)
-        await replica.follow(app, final, is_seated=is_seated)
-        if (proof := replica.payable) is not None and proof.head.lease == tenure.lease:
-            unpaid = min(proof.head.time, tenure.left_time or head.timestamp) - tenure.rent_until
-            is_last = tenure.left_block and (unpaid > 0 or replica.meter.fuel > tenure.fuel)
-            if (
-                is_last or head.timestamp - tenure.rent_until >= COLLECT_SECONDS
-            ) and head.timestamp < proof.head.time + DAY:
+        if (proof := replica.payable) is not None and head.timestamp < proof.head.time + DAY:
+            has_rent = min(proof.head.time, tenure.left_time) > tenure.rent_until
+            is_last = tenure.left_block and (has_rent or replica.meter.fuel > tenure.fuel)
+            if is_last or head.timestamp - tenure.rent_until >= COLLECT_SECONDS:
+                # The last call has only a few blocks, so it does not wait for an hourly one.
                 call = calls.collect_call(app_id, proof, replica.meter.fuel)
-                self._once(("collect", app_id), lambda: self._send(call, pause=self._tools.timing.patience))
+                self._once((app_id, tenure.left_block), lambda: self._send(call))
         if tenure.left_block and final is not None and is_current:
-            self._once(("retire", app_id), lambda: self._retire(replica, final, head))
+            self._once(app_id, lambda: self._retire(replica, final, head))
 
     async def _open(self, app: views.App) -> Replica:
         store = await asyncio.to_thread(AppStore, self._path(app.id))
@@ -193,9 +186,9 @@ class Host:
         return False
 
     def _transact(self, call: bytes, failure: str = "", gas: int | None = None) -> None:
-        self._once(call, lambda: self._send(call, self._tools.timing.silence / 3, failure, gas))
+        self._once(call, lambda: self._send(call, failure, gas))
 
-    async def _send(self, call: bytes, pause: float, failure: str = "", gas: int | None = None) -> None:
+    async def _send(self, call: bytes, failure: str = "", gas: int | None = None) -> None:
         """Send a transaction that would succeed now. Often the other member is first, which is no failure."""
         try:
             await self._access.call(HOSTING, call, sender=self._me)
@@ -203,7 +196,7 @@ class Host:
         except ChainAccessError as error:
             if failure or "Hosting: " not in str(error):
                 self._report(f"{failure or 'a transaction has failed'}: {error}")
-            await asyncio.sleep(pause)
+            await asyncio.sleep(self._tools.timing.silence / 3)
 
     def _once(self, name: object, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Start work unless some of this name is under way."""

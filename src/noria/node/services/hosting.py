@@ -56,7 +56,8 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
             return
         await host.run()
 
-    node.links.local = host.answer
+    # The node's own gateway cancels calls, and a cancelled run would lose its worker and its fee.
+    node.links.local = lambda request: asyncio.shield(host.answer(request))
     node.transport.serve(app_protocol(node.access.genesis_root).name, host.answer)
     node.spawn_signer("hosting", run())
     return host
