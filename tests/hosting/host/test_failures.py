@@ -128,6 +128,7 @@ async def test_hosts_collect_and_keep_a_closed_application_until_it_is_final_and
     async with hosting_cluster(tmp_path, 3, QUICK) as cluster:
         chain, hosts = cluster.chain, await cluster.open()
         await cluster.install(*list_app())
+        await cluster.visit(hosts[0], post(1))
         while not (await chain.app()).has_paid:
             await chain.mine()
             await asyncio.sleep(0.1)
