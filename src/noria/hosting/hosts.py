@@ -170,8 +170,10 @@ class Hosts:
 
     async def _find(self, name: str) -> _Known:
         known = self._known.get(name)
-        if known is not None and loop_time() - known.app_at < FRESH_SECONDS:
-            return known
+        if known is not None and (age := loop_time() - known.app_at) < SHUNNED_SECONDS:
+            if age < FRESH_SECONDS:
+                return known
+            known.app_at = loop_time()  # One visitor reads the chain for all.
         try:
             app = await read_app(self.links.access, app_id(name))
         except ChainAccessError as error:
