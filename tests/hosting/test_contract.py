@@ -261,7 +261,8 @@ async def test_a_host_gets_its_rent_and_use_once_less_the_fee(chain, app):
     for again in data, chain.collect_call(app, 5, seated + 1):
         with refused("nothing to collect"):
             await chain.send(chain.miners[host], again)
-    assert await collect(chain, app, host, 12_346, time=seated + 3001) == (SECOND, PRICE)
+    assert await collect(chain, app, host, 12_346, time=seated + 1) == (0, PRICE)
+    assert await collect(chain, app, host, 12_346, time=seated + 3001) == (SECOND, 0)
 
 
 async def test_rent_covers_neither_the_future_nor_more_than_a_day(chain, app):
