@@ -18,9 +18,15 @@ from noria.hosting.client.local import LocalApp, running, try_start
 from noria.hosting.client.packing import pack
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse
 from noria.hosting.version import CannotHost
+from tests.client.runtime import python_runtime
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("runtime")]
 APPS = Path(__file__).with_name("apps")
+
+
+@pytest.fixture(scope="module")
+def runtime() -> None:
+    python_runtime()
 
 
 @dataclass
@@ -178,6 +184,8 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
         assert b"without commit()" in visitor.log
         await visitor.json("/memory")
         assert b"database in memory" in visitor.log
+        await visitor.json("/scratch")
+        assert b"/tmp/upload is forgotten" in visitor.log
         assert (await visitor.ask("GET", "/thread")).status == 500
         assert b"has no threads" in visitor.log
         with pytest.raises(HttpError, match="changed nothing"):
@@ -189,9 +197,8 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
-        ("import missing", "No module named 'missing'"),
         ("", "app has no application or app"),
-        ("import threading\nthreading.Thread().start()", "has no threads"),
+        ("sqlite3.connect('/tmp/b.db').execute('create table t (x)')", "/tmp/b.db would be forgotten"),
         ("db.execute('insert into t values (1)')", r"keeps a lock on /app/a.db.*call commit\(\)"),
         ("db.execute('pragma locking_mode = exclusive')", "keeps a lock"),
     ],

@@ -70,6 +70,7 @@ ACTIONS = {
     "insert": lambda: insert(db).commit(),
     "count": lambda: db.execute("SELECT count(*) FROM rows").fetchone()[0],
     "memory": lambda: insert(memory).commit(),
+    "scratch": lambda: Path("/tmp/upload").write_text("x"),
     "thread": lambda: threading.Thread(target=buffered).start(),
     "random": lambda: [random.random(), secrets.token_hex(), str(uuid.uuid4()), tempfile.mkdtemp()],
     "hashes": lambda: [

@@ -9,12 +9,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from .leftovers import instances
-from .servers import is_asgi
+from .messages import Request
+from .servers import is_asgi, wsgi
 
 NAMES: Final = ("application", "app", "create_app()", "make_app()")
 LATE_IMPORTS: Final = {
-    "encodings": ("encodings.ascii", "encodings.idna", "encodings.latin_1", "_strptime"),
-    "django": ("django.contrib.sessions.serializers", "django.contrib.messages.storage.fallback"),
+    "encodings": "encodings.ascii encodings.idna encodings.latin_1 _strptime",
+    "django": "django.contrib.sessions.serializers django.contrib.messages.storage.fallback "
+    "django.contrib.staticfiles.storage django.conf.locale.en.formats",
+    "django.contrib.admin": "django.contrib.admin.forms",
 }
 """What a package imports on first use."""
 
@@ -24,6 +27,7 @@ def load(entry: str) -> Any:
     # A script may end by starting its development server.
     if find_spec("flask"):
         import_module("flask").Flask.run = lambda *_, **__: None
+        _rehearse(import_module("flask"))
     if find_spec("bottle"):
         vars(import_module("bottle"))["run"] = lambda *_, **__: None
     path, _, name = entry.partition(":")
@@ -41,7 +45,7 @@ def load(entry: str) -> Any:
 def warm_up() -> None:
     """Compile templates and routes. A broken one fails in the request that uses it, as it does elsewhere."""
     mimetypes.init()
-    for name in [name for package in LATE_IMPORTS.keys() & sys.modules for name in LATE_IMPORTS[package]]:
+    for name in " ".join(names for package, names in LATE_IMPORTS.items() if package in sys.modules).split():
         with suppress(Exception):
             import_module(name)
     for flask in _instances("flask", "Flask"):
@@ -57,6 +61,16 @@ def warm_up() -> None:
             sys.modules["sqlalchemy.orm"].configure_mappers()
 
 
+def _rehearse(flask: Any) -> None:
+    """Fill the caches of Flask and of the interpreter with an application that has no side effects."""
+    application = flask.Flask("rehearsal", root_path="/noria")
+    application.secret_key = "rehearsal"
+    page = application.jinja_env.from_string("{% for x in 'ab' %}{{ x }}{{ url_for('page') }}{% endfor %}")
+    application.add_url_rule("/", "page", lambda: flask.render_template(page))
+    for _ in range(8):
+        wsgi(application, Request(b"GET / HTTP/1.1\r\nhost: a:1\r\ncookie: a=b\r\n\r\n")).encode("GET")
+
+
 def _django(application: Any) -> Any:
     """Also migrate and serve the static files, because an owner has no shell for ``manage.py``."""
     settings = import_module("django.conf").settings
@@ -67,6 +81,7 @@ def _django(application: Any) -> Any:
         import_module("django.db").connections.close_all()
     import_module("django.urls").get_resolver().reverse_dict  # noqa: B018
     import_module(settings.SESSION_ENGINE)
+    import_module("django.utils.timezone").get_default_timezone()
     import_module("django.contrib.auth.hashers").get_hashers()
     import_module("django.contrib.auth.password_validation").get_default_password_validators()
     forms = import_module("django.forms.renderers").get_default_renderer()

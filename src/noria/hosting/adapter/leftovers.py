@@ -3,6 +3,7 @@
 import atexit
 import gc
 import io
+import os
 import sqlite3
 import sys
 from contextlib import suppress
@@ -16,6 +17,7 @@ BUFFERS: Final = (io.BufferedWriter, io.BufferedRandom)
 
 _shared: Final[list[Any]] = []
 _changes_in_memory: Final[dict[sqlite3.Connection, int]] = {}
+_scratch: Final[set[str]] = set()
 _failures: Final[list[BaseException]] = []
 
 
@@ -33,6 +35,10 @@ def end_start_up() -> None:
             elif hasattr(each, "flush"):
                 each.flush()
             _shared.append(each)
+    _scratch.update(_scratch_files())
+    for path in _scratch:
+        if Path(path).read_bytes().startswith(b"SQLite format 3"):
+            raise RuntimeError(f"a request's changes to {path} would be forgotten; move it out of /tmp")
     sys.unraisablehook = _note_failure
     sys.stderr.flush()
 
@@ -50,6 +56,8 @@ def end_request() -> None:
                 # Closing alone would wait for the connection's unfinished queries.
                 each.rollback()
             each.close()
+    if forgotten := _scratch_files() - _scratch:
+        print(f"noria: {min(forgotten)} is forgotten, like every file in /tmp")
     sys.stderr.flush()
     if _failures:
         raise _failures[0]
@@ -72,6 +80,10 @@ def _check_connection(connection: sqlite3.Connection) -> None:
 def instances(kinds: Any) -> list[Any]:
     """Return the objects of these classes that are newer than the image. `isinstance` would wake proxies."""
     return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+
+
+def _scratch_files() -> set[str]:
+    return {f"{folder}/{name}" for folder, _, names in os.walk("/tmp") for name in names}
 
 
 def _open_things() -> list[Any]:

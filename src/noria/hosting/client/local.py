@@ -21,6 +21,7 @@ from noria.primitives.disk.file_lock import lock_as_owner
 from noria.work.ids import BlobId
 from noria.work.receipts import Status
 from noria.work.runtimes import ensure_installed
+from noria.work.runtimes.progress import stderr_progress
 
 OnLog = Callable[[bytes], None]
 REQUEST_SECONDS: Final = 30
@@ -98,7 +99,8 @@ async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[
         try:
             if packed.settings.kind == "python":
                 await asyncio.to_thread(ensure_installed)
-                await runner.prepare()
+                with stderr_progress() as progress:
+                    await runner.prepare(lambda stage, *_: progress(f"preparing Python: {stage}", -1))
             with closing(AppStore(folder / "state.sqlite")) as store:
                 app = LocalApp(packed, runner, store, on_log)
                 await app.start()
