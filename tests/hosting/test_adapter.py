@@ -168,7 +168,7 @@ async def test_a_request_arrives_exactly_and_a_response_leaves_exactly(tmp_path:
 async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
     async with visiting("habits.py", tmp_path) as visitor:
         for count in range(3):
-            assert await visitor.json("/count") == count
+            assert await visitor.json("/count") == 2 * count
             await visitor.json("/insert")
         await visitor.json("/buffered")
         await visitor.json("/buffered")
@@ -191,12 +191,13 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
         with pytest.raises(HttpError, match="changed nothing"):
             await visitor.ask("GET", "/overflow")
         assert visitor.app.position == before
-        assert await visitor.json("/count") == 4
+        assert await visitor.json("/count") == 7
 
 
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
+        ("import missing", "No module named 'missing'; if it is a package, install it"),
         ("", "app has no application or app"),
         ("sqlite3.connect('/tmp/b.db').execute('create table t (x)')", "/tmp/b.db would be forgotten"),
         ("db.execute('insert into t values (1)')", r"keeps a lock on /app/a.db.*call commit\(\)"),

@@ -88,7 +88,11 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
         install(name, f"{name}.py")
     source = "import web\nINSTALLED_APPS = ['plugin.apps.A']\ntry:\n import speed\nexcept ImportError: ..."
     write(
-        {"app.py": source, "requirements.txt": "\ufeffDeclared==2\r\n# a\r\n", "tests/a.py": "import speed"}
+        {
+            "app.py": source,
+            "requirements.txt": "\ufeffDeclared==2\r\n# a\r\n-e .\r\nabsent",
+            "tests/a.py": "import speed",
+        }
     )
     packed = pack(".")
     modules = {name for name in paths(packed, "packages/") if "dist-info" not in name}
@@ -98,6 +102,7 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
         "left out: venv",
         "packages: base_lib 2.0, declared 2.0, plugin 2.0, web 2.0",
         "left out, because they are compiled: speed",
+        "not installed: absent",
     ]
 
 
@@ -105,6 +110,7 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
     ("files", "reason"),
     [
         ({"app.py": "def f():\n import numpy"}, "numpy is a compiled package.* in app.py"),
+        ({"app.py": "import pydantic"}, "pydantic==1.10.27"),
         ({"app.py": "import fastapi"}, "pip install fastapi==0.118.3 pydantic==1.10.27"),
         ({"app.py": "", "a/tls.pem": PEM}, "a/tls.pem.*private key; hosts can read every file"),
         ({"app.py": "", "me.json": '{"crypto": {"kdf": 1}}'}, "me.json.*key store"),
@@ -115,7 +121,7 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
     ],
 )
 def test_what_cannot_be_hosted_is_named(files: dict[str, str], reason: str) -> None:
-    install("fastapi", "fastapi/__init__.py", requires=("pydantic",))
+    install("fastapi", "fastapi/__init__.py", version="0.125.0")
     install("pydantic", "pydantic/__init__.py")
     write(files)
     with pytest.raises(CannotHost, match=reason):

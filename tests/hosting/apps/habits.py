@@ -18,6 +18,7 @@ db, memory = sqlite3.connect("rows.db"), sqlite3.connect(":memory:", isolation_l
 db.executescript("PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS rows (text)")
 memory.execute("CREATE TABLE rows (text)")
 unfinished = db.execute("SELECT 1 FROM sqlite_master UNION ALL SELECT 2 UNION ALL SELECT 3")
+manual = sqlite3.connect("rows.db", autocommit=False)
 journal = Path("journal.txt").open("a")  # noqa: SIM115
 journal.write("started\n")
 logging.basicConfig(filename="app.log", format="%(message)s")
@@ -67,7 +68,7 @@ def abandon():
 
 
 ACTIONS = {
-    "insert": lambda: insert(db).commit(),
+    "insert": lambda: (insert(db).commit(), insert(manual).commit()),
     "count": lambda: db.execute("SELECT count(*) FROM rows").fetchone()[0],
     "memory": lambda: insert(memory).commit(),
     "scratch": lambda: Path("/tmp/upload").write_text("x"),

@@ -58,7 +58,7 @@ def run(
     Restart the command after you have changed the code. Press Ctrl-C to stop.
     """
     packed = pack(target, env_file, entry)
-    for line in packed.lines:
+    for line in (*packed.lines, "starting"):
         note(line)
     configure_logging("error")
     home = packed.path if packed.path.is_dir() else packed.path.parent
@@ -68,7 +68,7 @@ def run(
 
 async def _serve(packed: Packed, port: int, state: Path) -> None:
     async with running(packed, state, show_log) as app:
-        front = Front(Gateway(app).answer, GatewaySettings(rate=0))  # type: ignore[arg-type]
+        front = Front(Gateway(app).answer, GatewaySettings(rate=0))
         server = HttpServer(front, RpcConfig(host="127.0.0.1", port=port, shutdown_seconds=1.0))
         server.bind()
         await server.start()

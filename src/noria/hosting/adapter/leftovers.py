@@ -49,7 +49,7 @@ def end_request() -> None:
     for each in sorted(_open_things() + _shared, key=_rank):
         with suppress(ValueError, sqlite3.ProgrammingError):
             if isinstance(each, sqlite3.Connection):
-                if each.in_transaction and each.total_changes:
+                if each.in_transaction and any(Path(f"{path}-journal").exists() for path in _paths(each)):
                     print("noria: the request has left a transaction without commit(), so it is rolled back")
                 if each.total_changes > _changes_in_memory.get(each, each.total_changes):
                     print("noria: changes to a database in memory are forgotten, so keep it in a file")
@@ -64,17 +64,22 @@ def end_request() -> None:
 
 
 def _check_connection(connection: sqlite3.Connection) -> None:
-    cursor = sqlite3.Cursor(connection)
-    paths = [path for *_, path in cursor.execute("pragma database_list") if path]
-    if not paths:
+    if not (paths := _paths(connection)):
         _changes_in_memory[connection] = connection.total_changes
     for path in paths:
-        is_exclusive = cursor.execute("pragma locking_mode").fetchall() == [("exclusive",)]
+        is_exclusive = sqlite3.Cursor(connection).execute("pragma locking_mode").fetchall() == [
+            ("exclusive",)
+        ]
         if is_exclusive or Path(f"{path}.lock").is_dir():
             raise RuntimeError(
                 f"the start-up keeps a lock on {path}, so requests would overwrite each other's rows; "
                 "call commit(), and do not set locking_mode"
             )
+
+
+def _paths(connection: sqlite3.Connection) -> list[str]:
+    # A cursor from the connection itself would use the application's row factory.
+    return [path for *_, path in sqlite3.Cursor(connection).execute("pragma database_list") if path]
 
 
 def instances(kinds: Any) -> list[Any]:

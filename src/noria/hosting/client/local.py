@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,7 +22,6 @@ from noria.primitives.disk.file_lock import lock_as_owner
 from noria.work.ids import BlobId
 from noria.work.receipts import Status
 from noria.work.runtimes import ensure_installed
-from noria.work.runtimes.progress import stderr_progress
 
 OnLog = Callable[[bytes], None]
 REQUEST_SECONDS: Final = 30
@@ -42,6 +42,8 @@ class LocalApp:
         done = await self._apply(Write(int(time.time()), os.urandom(16), version=version), START_SECONDS)
         if done.status != Status.OK:
             last = done.log.decode(errors="replace").strip().rpartition("\n")[2]
+            # Python's own advice for a missing module is about a flag of the runtime.
+            last = re.sub(r"\. Site initialization .*", "; if it is a package, install it", last)
             raise CannotHost(f"the application does not start: {last or done.status.name.lower()}")
 
     async def visit(self, request: HttpRequest) -> HttpResponse:
@@ -60,7 +62,7 @@ class LocalApp:
         """Return the version that a gateway serves."""
         return Update(1, self._packed.version.id, is_static=self._packed.settings.kind == "static"), []
 
-    async def chunks(self, name: str, ids: tuple[BlobId, ...]) -> dict[BlobId, bytes]:
+    async def chunks(self, name: str, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
         """Return chunks of a static site."""
         return {chunk: self.read(chunk) for chunk in ids}
 
@@ -99,8 +101,7 @@ async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[
         try:
             if packed.settings.kind == "python":
                 await asyncio.to_thread(ensure_installed)
-                with stderr_progress() as progress:
-                    await runner.prepare(lambda stage, *_: progress(f"preparing Python: {stage}", -1))
+                await runner.prepare()
             with closing(AppStore(folder / "state.sqlite")) as store:
                 app = LocalApp(packed, runner, store, on_log)
                 await app.start()

@@ -30,6 +30,7 @@ WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "wrapt"
 COMPILED: Final = (".so", ".pyd", ".dylib")
 SOURCES: Final = (".c", ".h", ".po", ".pxd", ".pyx")
 TESTS: Final = re.compile(r"(^|/)(tests?/|(tests|test_\w*|conftest)\.py$)")
+NEWEST: Final = {"fastapi": [0, 118], "pydantic": [1, 10]}
 FASTAPI: Final = (
     "current FastAPI and Pydantic 2 need the compiled package pydantic-core, which hosts cannot run; "
     "install the versions that work: pip install fastapi==0.118.3 pydantic==1.10.27"
@@ -75,7 +76,8 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
     installed = {normalised(each.name or ""): each for each in reversed([*metadata.distributions(path=path)])}
     tops = {name: _top_levels(each) for name, each in installed.items()}
     local = {name.partition("/")[0].removesuffix(".py") for name in own if name.endswith(".py")}
-    waiting, needed = list(_declared(folder)), {}
+    waiting, needed = list(filter(None, _declared(folder))), {}
+    missing = [name for name in waiting if name[0].isalnum() and normalised(name) not in (*installed, *STUBS)]
     for file in (file for file in own if file.endswith(".py") and not TESTS.search(file)):
         for top, is_optional in imports(own[file]):
             owners = [name for name in tops if top in tops[name] and top not in local]
@@ -87,7 +89,8 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
             each := installed.pop(name, None)
         ):
             continue
-        if name == "pydantic" and not each.version.startswith("1.") and needed.keys() & {name, "fastapi"}:
+        is_new = name in NEWEST and [*map(int, re.findall(r"\d+", each.version)[:2])] > NEWEST[name]
+        if is_new and needed.keys() & NEWEST:
             raise CannotHost(FASTAPI)
         found = _files(tops[name], [str(each.locate_file(""))])
         twins = (re.sub(r"\.[^/]*$", ".py", file) for file in found if file.endswith(COMPILED))
@@ -106,7 +109,7 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
         sent.append(f"{each.name} {each.version}")
         waiting += COMPANIONS.get(name, ())
         waiting += [_name(line) for line in each.requires or () if not re.search(r";.*\bextra\b", line)]
-    lines = {"packages": sent, "left out, because they are compiled": left_out}
+    lines = {"packages": sent, "left out, because they are compiled": left_out, "not installed": missing}
     return files, [
         f"{label}: {', '.join(sorted(names, key=str.lower))}" for label, names in lines.items() if names
     ]
