@@ -8,7 +8,6 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from tests.hosting.linearizability import History, check_appends
 
 from noria.hosting import messages as wire
 from noria.hosting.heads import Certificate
@@ -20,6 +19,7 @@ from noria.primitives.background import stop_tasks
 from noria.primitives.hashes import blake3
 from tests.hosting.chain import OWNER
 from tests.hosting.cluster import QUICK, hosting_cluster
+from tests.hosting.linearizability import History, check_appends
 from tests.hosting.list_app import GET, HEAD, list_app, post
 
 pytestmark = pytest.mark.long

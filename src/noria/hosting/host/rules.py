@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Any, Final, assert_never
 
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from noria.hosting.heads import SEATS, Certificate, Change, Head, Roots, Term, Write, draw_digest, signer
 from noria.hosting.host import events as e
+from noria.hosting.host.backlog import Backlog
 from noria.hosting.host.entries import admits, child, is_empty
 from noria.hosting.host.events import Entry, Finished, Note, Record, Seats, Timing
 from noria.hosting.host.watch import Watch
@@ -21,19 +23,9 @@ from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32, Sig
 
 SKEW_SECONDS: Final = 30
 BEATS_PER_SILENCE: Final = 6
-QUEUE_BYTES_MAX: Final = 16 << 20
-"""For the waiting writes from one host. Each counts `WRITE_OVERHEAD_BYTES` more than its size."""
-WRITE_OVERHEAD_BYTES: Final = 64 << 10
 
 _NO_TERM: Final = Term(ZERO_HASH, (ZERO_ADDRESS, ZERO_ADDRESS))
 _NO_ENTRY: Final = Entry(Certificate(Head(ZERO_HASH, _NO_TERM.members)))
-
-
-@dataclass(slots=True)
-class _Waiting:
-    write: Write
-    since: float
-    source: Address
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +55,7 @@ class Member:
         self._final: Seats | None = None
         self._actions: list[e.Action] = []
         self._job: _Job | None = None
-        self._waiting: dict[Hash32, _Waiting] = {}
+        self._backlog = Backlog()
         self._reads: dict[int, tuple[float, int | None]] = {}
         self._response = b""
         self._caught: set[Address] = set()
@@ -179,7 +171,9 @@ class Member:
                 return
             latest = final
         self._latest, self._final = latest, final
-        if self._may_enter(latest.term):
+        # A member must be able to resend its change, and a liar may show its signature only to the chain.
+        is_half = any(c.term == latest.term and len(c.signatures) < 2 for c in self.record.changes)
+        if self._may_enter(latest.term) and (not is_half or (final and final.term == latest.term)):
             self._enter(latest.term)
         record = self.record
         if final and final.term.lease == record.term.lease:
@@ -190,10 +184,10 @@ class Member:
         term = seats.term
         is_founder = term.number == 0 and self._me in term.members and not seats.has_paid
         self.record, self._listed = Record(term), None
+        self._drop_writes()
         self._begin_term()
         first = Entry(Certificate(Head(term.lease, term.members)))
         self._store(is_active=is_founder, entry=first if is_founder else None)
-        self._drop_writes()
 
     def _enter(self, term: Term) -> None:
         record = self.record
@@ -205,7 +199,7 @@ class Member:
         else:
             self._store(term=term, is_active=False, changes=changes)
         self._drop_writes()
-        for waiting in self._waiting.values():
+        for waiting in self._backlog.writes.values():
             self._forward(waiting.write)
 
     def _consider_change(self, partner: Address, note: Note, theirs: Certificate) -> None:
@@ -321,7 +315,7 @@ class Member:
             return
         self._complete_changes(sender, note)
         if note.forward and sender in self._members and note.forward.time <= self._time + SKEW_SECONDS:
-            self._enqueue(note.forward, sender)
+            self._backlog.add(note.forward, sender, self._entry, self._now)
         if note.term != self.record.term.hash:
             return
         watch = self._watch(sender)
@@ -375,8 +369,7 @@ class Member:
         patience, waited = self._timing.patience, self._now - self._progressed
         if not self._is_settled:
             return waited > patience and host not in self._entry.certificate.signatures
-        oldest = next((waiting.since for waiting in self._waiting.values()), self._now)
-        return host == self._leader and (waited > 2 * patience or self._now - oldest > patience)
+        return host == self._leader and max(waited / 2, self._backlog.ignored_for(self._now)) > patience
 
     def _is_silent(self, host: Address) -> bool:
         return self._now - self._watch(host).heard >= self._timing.silence
@@ -397,7 +390,7 @@ class Member:
     def _beat(self) -> None:
         self._send_changes()
         self._drop_writes()
-        oldest = next(iter(self._waiting.values()), None)
+        oldest = self._backlog.oldest
         is_late = oldest and self._now - oldest.since > self._timing.silence / BEATS_PER_SILENCE
         # Both others get a late write, so that each can see for itself whether the leader ignores it.
         late = oldest.write if oldest and is_late and self._me != self._leader else None
@@ -461,40 +454,34 @@ class Member:
     # ------------------------------------------------------------ writes
 
     def _submit(self, write: Write) -> None:
-        if self._enqueue(write, self._me):
-            self._waiting[write.stamp].source = self._me
+        if self.record.is_active and (waiting := self._backlog.add(write, self._me, self._entry, self._now)):
+            waiting.source = self._me
             self._forward(write)
         else:
             self._actions.append(e.Reply(write.stamp))
-
-    def _enqueue(self, write: Write, source: Address) -> bool:
-        if write.stamp not in self._waiting:
-            own = (waiting.write for waiting in self._waiting.values() if waiting.source == source)
-            size = sum(len(each.request) + WRITE_OVERHEAD_BYTES for each in (write, *own))
-            has_room = self.record.is_active and size <= QUEUE_BYTES_MAX
-            if has_room and not is_empty(write) and admits(self._entry, write):
-                self._waiting[write.stamp] = _Waiting(write, self._now, source)
-        return write.stamp in self._waiting
 
     def _forward(self, write: Write) -> None:
         if self._me != self._leader:
             self._send(self._leader, forward=write)
 
-    def _drop_writes(self) -> None:
-        entry, oldest = self._entry, self._now - 2 * self._timing.patience
-        pending = None if self._is_settled else entry.head.write
-        for stamp, waiting in list(self._waiting.items()):
-            is_open = stamp == pending or admits(entry, waiting.write)
-            if not (is_open and self.record.is_active and waiting.since > oldest):
-                del self._waiting[stamp]
-                if waiting.source == self._me:
-                    self._actions.append(e.Reply(stamp))
+    def _drop_writes(self, confirmed: Certificate | None = None) -> None:
+        entry, now = self._entry, self._now
+        before = now - 2 * self._timing.patience if self.record.is_active else math.inf
+        for waiting in self._backlog.sweep(
+            entry, None if self._is_settled else entry.head.write, before, now
+        ):
+            if waiting.source == self._me:
+                is_answer = confirmed and confirmed.answers(waiting.write, self._response)
+                stamp = waiting.write.stamp
+                self._actions.append(
+                    e.Reply(stamp, confirmed, self._response) if is_answer else e.Reply(stamp)
+                )
 
     def _lead(self) -> None:
         if self._me != self._leader or self._job or self._is_frozen or not self._is_settled:
             return
         term, entry, patience = self.record.term, self._entry, self._timing.patience
-        oldest = next(iter(self._waiting.values()), None)
+        oldest = self._backlog.oldest
         if oldest and not self._joiner:
             job = _Job(term, entry, oldest.write)
             # A quick refusal keeps a long queue from looking like a leader that ignores a write.
@@ -563,6 +550,8 @@ class Member:
             self._wrong = proposal.head.hash
             return
         signatures = {} if self._is_frozen else {self._me: self._key.sign(entry.head.hash)}
+        if proposal:
+            signatures[self._leader] = proposal.signatures[self._leader]
         entry = replace(entry, certificate=Certificate(entry.head, signatures))
         confirmed = record.confirmed if is_current else job.base.certificate
         self._store(is_active=True, entry=entry, parent=replace(job.base, write=None), confirmed=confirmed)
@@ -577,11 +566,7 @@ class Member:
         self.record, self._progressed = replace(self.record, confirmed=certificate), self._now
         if is_joining:
             self._store()
-        waiting = self._waiting.get(certificate.head.write)
-        if waiting and waiting.source == self._me and certificate.answers(waiting.write, self._response):
-            del self._waiting[waiting.write.stamp]
-            self._actions.append(e.Reply(waiting.write.stamp, certificate, self._response))
-        self._drop_writes()
+        self._drop_writes(certificate)
 
     # ------------------------------------------------------------ reads
 

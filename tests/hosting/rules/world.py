@@ -1,0 +1,280 @@
+"""Hosts, gateways, a network and a chain in simulated time. A seed decides everything.
+
+The application is a list. A write appends its request, and a read or a write returns the whole list.
+"""
+
+import heapq
+import random
+from collections import Counter
+from itertools import count
+
+import msgspec
+
+from noria.hosting.heads import Certificate, Change, InvalidCertificate, Roots, Write
+from noria.hosting.host import events as e
+from noria.hosting.host.rules import Member
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import PrivateKey
+from tests.hosting.linearizability import History
+from tests.hosting.rules.judge import Judge, Unsafe
+from tests.hosting.rules.ledger import Ledger
+
+TIMING = e.Timing(silence=3, patience=10, vacancy=8)
+BLOCK_SECONDS = 1
+TICK_SECONDS = 0.25
+EPOCH = 1_800_000_000
+KEYS = [PrivateKey(bytes([n]) * 32) for n in range(1, 6)]
+
+
+class Host:
+    """The driver of one member. Only `disk` and `folders` survive a crash."""
+
+    is_honest = True
+
+    def __init__(self, world, key, rules):
+        self.world, self.key, self.address, self.rules = world, key, key.address, rules
+        self.offset, self.rate = EPOCH + world.rng.uniform(-5, 5), world.rng.uniform(0.96, 1.04)
+        self.disk, self.folders = None, {}
+        self.member = self.view = self.crash_in = None
+        self.is_gone = False
+        self.start()
+
+    @property
+    def now(self):
+        return self.offset + self.world.now * self.rate
+
+    def start(self):
+        if self.member or self.is_gone:
+            return
+        record = self.disk and msgspec.msgpack.decode(msgspec.msgpack.encode(self.disk), type=e.Record)
+        self.member, self.view, self.crash_in = self.rules(self.key, TIMING, record, self.now), None, None
+        self.staged, self.callers = set(), {}
+
+    def crash(self):
+        self.member = None
+        self.world.counts["crashes"] += 1
+        self.world.after(self.world.rng.choice([0.1, 1, 2, 5, 12]), self.start)
+
+    def lose_disk(self):
+        self.disk, self.folders = None, {}
+        self.crash()
+
+    def see(self, view):
+        if self.member:
+            self.view = view
+            self.handle(view)
+
+    def tick(self):
+        self.handle(e.Tick(self.offset + self.world.now, self.world.rng.randbytes(32)))
+
+    def handle(self, event, member=None):
+        """Apply an event, unless it answers a process that has since crashed."""
+        if not self.member or member not in (None, self.member) or not self.view:
+            return
+        if self.address not in self.view.latest.hosts and member is None:
+            return
+        if isinstance(event, e.View) and self.is_honest:
+            self.world.judge.shown(self.address, event.latest.term)
+        for action in self.member.handle(event, self.now):
+            if self.crash_in is not None:
+                self.crash_in -= 1
+                if self.crash_in < 0:
+                    return self.crash()
+            self.perform(action)
+
+    def perform(self, action):
+        world = self.world
+        match action:
+            case e.Send(to, note):
+                world.send(self, to, note)
+            case e.Store(record):
+                self.store(record)
+            case e.Run():
+                delay = world.rng.choice([0.01, 0.03, 0.2] if world.is_calm else [0.01, 0.03, 0.2, 0.2, 1])
+                world.after(delay, self.run, action, self.member)
+            case e.Prove(probe, host):
+                digest = blake3(probe.key + host + probe.roots.state) if self.has(probe.roots) else None
+                world.after(0.01, self.handle, e.Proved(action, digest), self.member)
+            case Change() | e.Draw():
+                if not world.is_cut(self.address, "chain"):
+                    world.ledger.pool.append(action)
+            case e.Reply(key) | e.Serve(key):
+                if caller := self.callers.pop(key, None):
+                    caller(self, action)
+
+    def store(self, record):
+        self.disk, now = record, self.world.now
+        for roots in self.member.held:
+            if roots.state in self.staged or self.has(roots):
+                self.folders[roots.state] = now
+        self.folders = {root: at for root, at in self.folders.items() if at > now - TIMING.patience}
+        if self.is_honest:
+            self.world.judge.stored(self, record)
+
+    def has(self, roots):
+        return roots == Roots() or roots.state in self.folders
+
+    def run(self, task, member):
+        world = self.world
+        if member is not self.member:
+            return
+        sources = (
+            h for h in world.hosts if h is self or (h.member and not world.is_cut(h.address, self.address))
+        )
+        if not any(host.has(task.roots) for host in sources):
+            result = e.Finished(None)
+        elif task.may_refuse and not world.is_calm and world.rng.random() < 0.05:
+            result = e.Finished(None, refusal=429)
+        else:
+            result = self.compute(task.roots, task.write)
+            self.staged = {task.roots.state, result.roots.state}
+        self.handle(result, member)
+
+    def compute(self, roots, write):
+        return self.world.apply(roots, write)
+
+
+class Gateway:
+    """Sends one request at a time to a random seated host, and checks each certificate."""
+
+    def __init__(self, world):
+        self.world, self.skew = world, world.rng.uniform(-15, 15)
+        self.call = None
+        world.after(world.rng.random(), self.next, None)
+
+    def next(self, finished):
+        if finished is not self.call:
+            return
+        world, rng = self.world, self.world.rng
+        hosts = [host for host in world.hosts if host.address in world.ledger.seats.hosts and host.member]
+        number = next(world.numbers)
+        self.call = call = world.history.begin(b"%d" % number if rng.random() < 0.5 else None)
+        world.after(rng.choice([1, 1, 5]), self.next, call)
+        if call.argument:
+            write = Write(int(EPOCH + world.now + self.skew), rng.randbytes(16), call.argument)
+            key, event = write.stamp, e.Submit(write)
+        else:
+            write, key, event = None, number, e.Read(number)
+        for host in rng.sample(hosts, min(len(hosts), rng.choice([1, 1, 1, 2]))):
+            host.callers[key] = lambda host, answer: self.answered(call, write, host, answer)
+            host.handle(event)
+
+    def answered(self, call, write, host, answer):
+        world, seats = self.world, self.world.ledger.seats
+        world.after(world.rng.expovariate(1 / world.think_seconds), self.next, call)
+        if not answer.certificate or call.result is not None or not (write or host.is_honest):
+            return
+        try:
+            head = Certificate.checked(answer.certificate.encode(), seats.term.lease, seats.hosts).head
+        except InvalidCertificate:
+            return
+        if not write and not host.has(head.roots):
+            raise Unsafe("a host serves a state that it has not kept")
+        if not write and answer.is_stale:
+            world.counts["stale reads"] += 1
+        elif not write:
+            world.counts["reads"] += 1
+            call.returns(world.logs[head.roots.state])
+        elif answer.certificate.answers(write, answer.response):
+            world.counts["refusals" if head.refusal else "writes"] += 1
+            if head.refusal:
+                call.did_nothing()
+            else:
+                call.returns(tuple(answer.response.split()))
+                world.written.append((call.start, world.now))
+
+
+class World:
+    def __init__(self, seed, rules=Member, *, think_seconds=0.5):
+        self.rng, self.now, self.numbers = random.Random(seed), 0.0, count()
+        self.queue, self.counts, self.written = [], Counter(), []
+        self.think_seconds, self.loss, self.is_calm = think_seconds, 0, True
+        self.cuts = {}
+        self.logs = {Roots().state: ()}
+        self.history = History(lambda: self.now)
+        self.ledger = Ledger(self.rng, [key.address for key in KEYS])
+        self.judge = Judge(self)
+        self.hosts = [Host(self, key, rules) for key in KEYS]
+        self.gateways = [Gateway(self) for _ in range(3)]
+        self.after(0, self.block)
+        self.after(0, self.tick)
+
+    def after(self, seconds, function, *arguments):
+        heapq.heappush(self.queue, (self.now + seconds, next(self.numbers), function, arguments))
+
+    def run(self, seconds, until=lambda: False):
+        """Return whether the condition came true in time. It is tested once for each tick."""
+        end = self.now + seconds
+        while self.queue[0][0] <= end:
+            self.now, _, function, arguments = heapq.heappop(self.queue)
+            function(*arguments)
+            if function == self.tick and until():
+                return True
+        self.now = end
+        return False
+
+    def apply(self, roots, write):
+        if not (write and write.request):
+            return e.Finished(roots)
+        log = (*self.logs[roots.state], write.request)
+        response = b" ".join(log)
+        self.logs[blake3(response)] = log
+        return e.Finished(Roots(state=blake3(response)), response)
+
+    def cut(self, source, target, seconds):
+        """Cut a link in one direction. The pairs ("chain", "blocks"), "room" and "finality" stop those."""
+        self.cuts[source, target] = self.now + seconds
+
+    def isolate(self, address, seconds):
+        for key in KEYS:
+            self.cut(address, key.address, seconds)
+            self.cut(key.address, address, seconds)
+
+    def is_cut(self, source, target):
+        return self.cuts.get((source, target), 0) > self.now
+
+    def send(self, sender, to, note):
+        rng = self.rng
+        if self.is_cut(sender.address, to) or rng.random() < self.loss:
+            return
+        if rng.random() < 0.05:
+            note = msgspec.msgpack.decode(msgspec.msgpack.encode(note), type=e.Note)
+        delays = [rng.uniform(0.001, 0.02)]
+        if rng.random() < self.loss:
+            delays = [rng.expovariate(1 / rng.choice([0.3, 8])) for _ in range(rng.randint(1, 3))]
+        for host in self.hosts:
+            for delay in delays if host.address == to else ():
+                self.after(delay, host.handle, e.Received(sender.address, note))
+
+    def tick(self):
+        for host in self.hosts:
+            host.tick()
+        self.after(TICK_SECONDS, self.tick)
+
+    def block(self):
+        if not self.is_cut("chain", "blocks"):
+            self.ledger.mine(
+                is_full=self.is_cut("chain", "room"), finalises=not self.is_cut("chain", "finality")
+            )
+        for host in self.hosts:
+            if not self.is_cut(host.address, "chain"):
+                self.after(self.rng.uniform(0, 0.2), host.see, self.ledger.view)
+        self.after(BLOCK_SECONDS, self.block)
+
+    def host(self, address):
+        return next(host for host in self.hosts if host.address == address)
+
+    @property
+    def members(self):
+        """The members of the newest confirmed head."""
+        return self.judge.newest.members if self.judge.newest else ()
+
+    def writes_within(self, seconds):
+        """Return whether a write that begins from now on is confirmed in time."""
+        start = self.now
+        return self.run(seconds, lambda: bool(self.written) and self.written[-1][0] >= start)
+
+    def is_whole_within(self, seconds):
+        """Return whether three running hosts confirm a new head in time."""
+        old = self.judge.newest
+        return self.run(seconds, lambda: self.judge.newest is not old and len(self.members) == 3)
