@@ -3,9 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from noria.hosting.heads import Roots, Write
+from noria.hosting.heads import Roots, Term, Write
 from noria.hosting.host import events as e
 from noria.hosting.host.backlog import BACKLOG_BYTES_MAX
+from noria.hosting.host.rules import Member
 from tests.hosting.linearizability import check_appends
 from tests.hosting.rules.judge import Split
 from tests.hosting.rules.ledger import FINALITY_BLOCKS, RESET
@@ -276,6 +277,26 @@ def test_a_flood_of_writes_to_one_follower_does_not_frame_the_leader():
 
     assert not world.run(2 * TIMING.patience, lambda: world.host(B).member.suspects)
     assert b"flood9" in log_of(world)
+
+
+def test_a_member_waits_for_finality_if_only_the_chain_has_seen_its_partners_signature():
+    world = World(0)
+    liar = Liar(world, KEYS[0])
+    liar.slanders, liar.withholds, liar.lures, liar.forgery = True, True, False, 0
+    assert world.writes_within(5)
+    kill(world, C)
+
+    assert world.run(RESUME_SECONDS, lambda: world.ledger.seats.term.number == 1)
+    assert not world.run((FINALITY_BLOCKS - 1) * BLOCK_SECONDS, lambda: world.host(B).disk.term.number)
+    assert world.run(2 * BLOCK_SECONDS, lambda: world.host(B).disk.term.number)
+
+
+@pytest.mark.parametrize("has_paid", [False, True])
+def test_a_host_without_a_record_starts_only_a_lease_that_has_paid_no_rent(has_paid):
+    member = Member(KEYS[0], TIMING, None, EPOCH)
+    member.handle(e.View(e.Seats(Term(bytes(range(32)), (A, B, C)), (A, B, C), 1, has_paid), None), EPOCH)
+
+    assert (member.record.is_active, member.record.entry is None) == (not has_paid, has_paid)
 
 
 def rival_changes(*, is_third_blind):

@@ -257,7 +257,7 @@ class Member:
     def _candidate(self) -> Address | None:
         """The third host, if its draw is final and this member has signed no later one."""
         latest, final, third = self._latest, self._final, self._third
-        is_final = not latest.draws or (final and final.draws == latest.draws and third in final.hosts)
+        is_final = final and final.draws == latest.draws and third in final.hosts
         return (
             third if is_final and latest.draws >= self.record.draws and len(self._members) < SEATS else None
         )
