@@ -1,3 +1,5 @@
+import flask.testing  # noqa: F401 - Flask-Login imports it
+import urllib3  # noqa: F401 - many extensions do
 from flask import Flask, request
 from flask_sqlalchemy import SQLAlchemy
 

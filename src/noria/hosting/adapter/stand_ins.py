@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import http.client  # noqa: F401 - it must see that `ssl` is missing
+import os
 import sys
 import threading
 import urllib.request  # noqa: F401 - the same
@@ -11,16 +12,22 @@ from importlib.util import find_spec
 from types import ModuleType, SimpleNamespace
 from typing import Any, Final
 
-STUBS: Final = ("ssl", "smtplib", "webbrowser", "gunicorn", "uvicorn", "waitress")
-"""Modules that programs import at their top, but need only for connections or for their own server."""
+STUBS: Final = ("ssl", "smtplib", "pdb", "pydoc", "webbrowser", "gunicorn", "uvicorn", "waitress")
+"""Modules that programs import at their top, but need only for connections, debugging or their own server."""
 
 
 def install() -> None:
     """Put the replacements in place, before the application is imported."""
     sys.modules.update({name: _Stub(name) for name in STUBS})
+    # urllib3 checks the version while it is imported.
+    vars(sys.modules["ssl"]).update(
+        OPENSSL_VERSION="OpenSSL 3", OPENSSL_VERSION_INFO=(3,), HAS_NEVER_CHECK_COMMON_NAME=False
+    )
+    asyncio.set_event_loop(_Loop())
     changes: list[tuple[Any, str, Any]] = [
         (sys, "__stdout__", sys.stderr),
         (sys, "stdout", sys.stderr),
+        (os, "umask", lambda mask: 0o022),
         (hashlib, "scrypt", _scrypt),
         (hashlib, "pbkdf2_hmac", _pbkdf2_hmac),
         (asyncio, "new_event_loop", _Loop),
@@ -40,9 +47,7 @@ class _Stub(ModuleType):
 
     def __getattr__(self, name: str) -> Any:
         def refuse(*_: Any, **__: Any) -> None:
-            raise OSError(
-                f"a hosted application opens no connection or server, as {self.__name__}.{name} does"
-            )
+            raise OSError(f"a hosted application cannot use {self.__name__}.{name}")
 
         if name.startswith("__"):
             raise AttributeError(name)
