@@ -16,6 +16,7 @@ from noria.hosting.host.replica import Replica
 from noria.hosting.host.service import Host
 from noria.hosting.hub.calls import app_id
 from noria.hosting.links import Links
+from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.hosting.version import Update
 from noria.node.services.market_access import FinalAccess, NodeAccess
@@ -34,7 +35,7 @@ class Cluster:
 
     def __init__(self, folder: Path, chain: HostingChain, runner: Runner, timing: Timing) -> None:
         self.folder, self.chain, self.runner, self.timing = folder, chain, runner, timing
-        self.protocol = wire.app_protocol(chain.access.genesis_root)
+        self.protocol = app_protocol(chain.access.genesis_root)
         self.network = MemoryNetwork((), (self.protocol,), delay=(0, 0.001))
         self.hosts: dict[bytes, Host] = {}
         self._running: dict[bytes, tuple[asyncio.Task, Links]] = {}

@@ -8,7 +8,8 @@ from functools import lru_cache
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.hosting.messages import CALL_SECONDS, Call, app_protocol, encode
+from noria.hosting.messages import Call, encode
+from noria.hosting.protocol import CALL_SECONDS, app_protocol
 from noria.market.requester.assignment.connection import NotReachable, WorkTransport, dial_miner
 from noria.network.errors import Refusal, RequestRefused, RequestTimeout, TransportError
 from noria.network.peers import PeerId

@@ -11,7 +11,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 import msgspec
 from msgspec import Meta
 
-from noria.network.config import MEBIBYTE, ProtocolSpec
+from noria.network.config import MEBIBYTE
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
@@ -24,8 +24,6 @@ CHUNKS_MAX: Final = 64
 """Most chunks in one message."""
 CHUNKS_BYTES_MAX: Final = MANIFEST_BYTES_MAX
 """Most bytes of chunks in one message."""
-ENVELOPE_BYTES_MAX: Final = 64 << 10
-CALL_SECONDS: Final = 120.0
 
 _T = TypeVar("_T")
 _Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]
@@ -165,12 +163,6 @@ class Call(_Message, frozen=True):
     name: Annotated[str, Meta(max_length=40)]
     body: Body
     caller: _Signature = b""
-
-
-def app_protocol(genesis_root: Hash32) -> ProtocolSpec:
-    """Return the protocol of a chain's hosts."""
-    limits = CHUNKS_BYTES_MAX + ENVELOPE_BYTES_MAX, RESPONSE_BYTES_MAX + ENVELOPE_BYTES_MAX
-    return ProtocolSpec(f"/noria/{genesis_root.hex()[:16]}/app/1", *limits, CALL_SECONDS)
 
 
 def caller_digest(genesis_root: Hash32, peer: str) -> Hash32:

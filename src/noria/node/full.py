@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -26,8 +27,7 @@ from noria.consensus.signatures import BLS
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import upgrades_of
-from noria.hosting.links import Links
-from noria.hosting.messages import app_protocol
+from noria.hosting.protocol import app_protocol
 from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
 from noria.market.miner.service import MinerService
@@ -77,6 +77,7 @@ from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:
     from noria.hosting.host.service import Host
+    from noria.hosting.links import Links
     from noria.node.services.enclave import NodeEnclave
     from noria.oracle.panel.reporter import Reporter
 
@@ -139,7 +140,6 @@ class FullNode:
     steps: StepService
     sync: Sync
     access: NodeAccess
-    links: Links
     miner: ValidatorDuties | None
     market: MinerService | None
     registry_duty: RegistryDuty | None
@@ -201,6 +201,13 @@ class FullNode:
     async def __aexit__(self, *exception: object) -> None:
         """Stop the node."""
         await self.stop()
+
+    @cached_property
+    def links(self) -> Links:
+        """The calls to hosts, which a started node's host and gateway share."""
+        from noria.hosting.links import Links
+
+        return Links(self.access, self.transport)
 
     def announce_rpc(self, port: int) -> None:
         """Put the RPC port on a started miner's card. Call this only if other machines can use the RPC."""
@@ -365,7 +372,6 @@ class FullNode:
 
     async def _start_chain(self, key: BlsSecretKey | None, stack: AsyncExitStack) -> None:
         self.access = NodeAccess(self.chain, self.transport)
-        self.links = Links(self.access, self.transport)
         self.gossip = Gossip(self.transport, self._topics, self.chain, self.operations)
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
         self.gossip.has_split = self.sync.forks.has_split

@@ -23,7 +23,7 @@ from noria.hosting.http_messages import HttpError
 from noria.hosting.hub.calls import NAME
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
-from noria.hosting.messages import app_protocol
+from noria.hosting.protocol import app_protocol
 from noria.primitives.amounts import short_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time

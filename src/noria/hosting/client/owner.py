@@ -18,7 +18,8 @@ from noria.hosting.heads import Certificate, InvalidCertificate
 from noria.hosting.hosts import Hosts
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
-from noria.hosting.messages import CALL_SECONDS, CHUNKS_MAX, Call, MalformedAppMessage, Status
+from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
+from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
 from noria.hosting.version import FILES, InvalidVersion, Update
 from noria.network.errors import TransportError

@@ -10,7 +10,7 @@ from noria._core import NoriaError
 from noria.bindings.sending import TransactionSender
 from noria.hosting.host.events import Timing
 from noria.hosting.host.service import Host
-from noria.hosting.messages import app_protocol
+from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
