@@ -373,7 +373,7 @@ def test_what_could_not_be_compiled_is_not_tried_again_for_every_unit(
 
     left, right = socket.socketpair()
     channel = Channel(left.detach())
-    worker = worker_process._Worker(channel, str(tmp_path), "wasmtime", 1 << 50, 1 << 50)
+    worker = worker_process.Worker(channel, str(tmp_path), "wasmtime", 1 << 50, 1 << 50)
     disk = FullDisk()
     worker.sandbox = disk  # type: ignore[assignment]
     echo = place(tmp_path, ECHO)

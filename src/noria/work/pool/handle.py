@@ -355,9 +355,9 @@ def start_worker(
     settings: WorkerSettings,
     descriptor: int,
     stderr: IO[bytes] | int,
-    code: tuple[str, ...] = ("-S", "-c", START),
+    code: tuple[str, ...] = (),
 ) -> subprocess.Popen[bytes]:
-    """Start a worker process. `code` is the interpreter's arguments."""
+    """Start a worker process. `code` replaces the interpreter's usual arguments."""
     root = Path(noria.__file__).resolve().parent.parent
     arguments = (
         *(root, descriptor, os.getpid(), settings.cache, settings.engine),
@@ -365,7 +365,7 @@ def start_worker(
     )
     return subprocess.Popen(
         # Isolated mode without site packages starts faster and skips the user's start-up hooks.
-        [sys.executable, "-I", *code, *map(str, arguments)],
+        [sys.executable, "-I", *(code or ("-S", "-c", START)), *map(str, arguments)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=stderr,
