@@ -51,7 +51,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean peers runtime rust science soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean peers runtime rust science servers soak wheel
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -119,7 +119,7 @@ docs: $(STAMPS)/extension $(STAMPS)/docs ## Build the manual's site in build/doc
 	@$(BIN)/python -m docs.site.build $(DOCS_VENV)/bin/zensical
 	@echo "To read it: $(BIN)/python -m http.server --bind 127.0.0.1 --directory build/docs/site"
 
-bench: build tools peers science contract-tools cpython $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
+bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
 	@for file in $$(grep -l '^if __name__ ==' benchmarks/*.py); do \
 		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
@@ -238,6 +238,12 @@ $(STAMPS)/docs: requirements-docs.lock $(STAMPS)/python
 cpython:
 	@test -x build/cpython/bin/python || { $(call need,micromamba,install it to fetch CPython from conda-forge); \
 		micromamba create -y -q -p $(abspath build/cpython) -c conda-forge 'python=3.15.0=*_cp315'; }
+
+# The baselines of hosting, and their load generator.
+servers:
+	@PATH=$$PATH:/usr/sbin; $(call need,nginx,install it (Debian: apt install nginx-light))
+	@test -x build/servers/bin/wrk || { $(call need,micromamba,install it to fetch etcd and wrk from conda-forge); \
+		micromamba create -y -q -p $(abspath build/servers) -c conda-forge etcd=3.4 wrk; }
 
 # Third-party programs that tests and benchmarks compare with. Without npm those tests are skipped.
 peers:

@@ -117,7 +117,7 @@ def running(name: str, command: Sequence[str] | Callable[[Path, int], Sequence[s
     """
     with tempfile.TemporaryDirectory(prefix=f"{name}-") as folder:
         log = Path(folder) / "output.log"
-        port = _free_port()
+        port = free_port()
         address = ["--host", "127.0.0.1", "--port", str(port)]
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -134,8 +134,8 @@ def running(name: str, command: Sequence[str] | Callable[[Path, int], Sequence[s
             _stop(process)
 
 
-def _free_port() -> int:
-    # In quiet mode anvil does not print its port, so choose one in advance.
+def free_port() -> int:
+    """Choose a port in advance, because some servers do not print theirs."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
