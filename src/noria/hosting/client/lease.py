@@ -10,6 +10,7 @@ from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccess, TransactionRefused
 from noria.bindings.sending import TransactionReverted, TransactionSender
+from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS
 from noria.hosting.hub import calls, money
@@ -87,12 +88,15 @@ class Lease:
         return price or max(asks[-1] if allowed else statistics.median_high(asks), asks[SEATS - 1], 1)
 
     async def check_budget(self, budget: int, price: int, use: int) -> None:
-        """Raise `LeaseError` unless the budget is enough, and the account has it."""
+        """Raise `LeaseError` unless the budget is enough, and the account or a faucet has it."""
         if budget < (least := money.least_budget(price, use)):
             raise LeaseError(
                 f"a budget of {exact_amount(budget)} is too low: eight days' rent and one day's use cost "
                 f"{exact_amount(least)}"
             )
+        if await self.access.balance(self.key.address) <= budget < FAUCET_WEI:
+            with suppress(NoFaucet):
+                await faucet(self.access, self.key.address)
         if (balance := await self.access.balance(self.key.address)) <= budget and not await self.find_open():
             raise LeaseError(
                 f"{checksum_address(self.key.address)} has {exact_amount(balance)}, but needs the budget and "
