@@ -152,7 +152,8 @@ class Runner:
         )
         if done.status != Status.OK:
             return Ran(state, Status(done.status), log=done.second, fuel=done.number)
-        state = Folder.parse(done.third, bytes_max=STATE_BYTES_MAX) if done.third else state
+        if done.third:
+            state = await asyncio.to_thread(Folder.parse, done.third, bytes_max=STATE_BYTES_MAX)
         return Ran(state, Status.OK, done.first, new, done.second, done.number, bool(done.other))
 
     async def _ask(

@@ -48,14 +48,22 @@ class Content:
         self._store, self._others, self._ask = store, others, ask
         self._pins: dict[BlobId, float] = {}
         self._offers: list[Folder] = []
+        self._loaded, self._loading = (Roots(), Position()), asyncio.Lock()
 
     def position(self, roots: Roots) -> Position:
-        """Return the folders of stored roots."""
+        """Return the folders of stored roots. It blocks, for a second if a manifest is large."""
         return (
             Position(*map(self._store.folder, folders_of(roots)), roots.start_time)
             if roots.update
             else Position()
         )
+
+    async def load(self, roots: Roots) -> Position:
+        """Return `position` without blocking the event loop."""
+        async with self._loading:
+            if self._loaded[0] != roots:
+                self._loaded = roots, await asyncio.to_thread(self.position, roots)
+            return self._loaded[1]
 
     async def offer(self, manifest: bytes) -> list[BlobId]:
         """Keep a folder of the owner, and return its missing chunks. Raises `InvalidFolder`."""

@@ -41,6 +41,11 @@ class Meter:
             if len(self._debts) > GATEWAYS_MAX:
                 del self._debts[min(self._debts, key=self._debts.__getitem__)]
 
+    @property
+    def overdraft(self) -> int:
+        """The unpaid fuel that even one more day's refill does not cover. It is negative if there is none."""
+        return self.fuel - self._limit - self._size
+
     def allows(self, gateway: str = "") -> bool:
         """Return whether the bucket has room. Below half, it must hold more than the gateway has used."""
         level = self._limit - self.fuel

@@ -37,7 +37,7 @@ from noria.hosting.messages import (
     decode,
     encode,
 )
-from noria.hosting.runner import Runner
+from noria.hosting.runner import REQUEST_FUEL, START_FUEL, Runner
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.errors import TransportError
 from noria.primitives.background import BackgroundTasks, loop_time
@@ -52,6 +52,10 @@ RUN_SECONDS: Final = 30.0
 SWEEP_SECONDS: Final = 20
 EVENTS_MAX: Final = 256
 VERSIONS_KEPT: Final = 5
+FUEL_PER_SECOND: Final = 10**9
+"""What a run costs that is ended before it has reported its fuel."""
+OVERDRAFT_MAX: Final = 10 * START_FUEL
+"""Updates run although the bucket is empty, but not without end."""
 STORAGE_ERRORS: Final = (sqlite3.Error, OSError)
 RUN_ERRORS: Final = (MachineFailure, ChunksMissing, InvalidFolder, KeyError, *STORAGE_ERRORS)
 
@@ -167,7 +171,12 @@ class Replica:
         self, roots: Roots, write: machine.Write, gateway: str | None
     ) -> tuple[machine.Step, bytes]:
         """Run, meter and log a write or a read. Return its result and its response, also if it has failed."""
-        done = await machine.step(self._tools.runner, self.content.position(roots), write, self.store)
+        position, began = await self.content.load(roots), loop_time()
+        try:
+            done = await machine.step(self._tools.runner, position, write, self.store)
+        except asyncio.CancelledError:
+            self.meter.charge(min(int((loop_time() - began) * FUEL_PER_SECOND), REQUEST_FUEL), gateway)
+            raise
         response = done.response
         if done.status != Outcome.OK:
             response = (
@@ -261,8 +270,14 @@ class Replica:
                 return Finished(None, refusal=403)
             if roots.update and update.number <= Update.decode(roots.update).number:
                 return Finished(None, refusal=409)
+            if run.may_refuse and self.meter.overdraft > OVERDRAFT_MAX:
+                return Finished(None, refusal=429)
             version = await self.content.fetch(update.root)
             state = update.state and await self.content.fetch(update.state)
+            # A chunk of another size would end the worker, and all tenants' images, in each request.
+            for folder in filter(None, (version, state)):
+                if not await asyncio.to_thread(self.store.has_sizes, folder):
+                    return Finished(None, refusal=400)
         elif not roots.update or Update.decode(roots.update).is_static:
             return Finished(None, refusal=405)
         elif run.may_refuse and (self.app.is_frozen or not self.meter.allows()):

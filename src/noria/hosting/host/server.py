@@ -21,12 +21,15 @@ from noria.hosting.messages import Response, Visit
 from noria.hosting.version import Update
 from noria.network.errors import Refusal
 from noria.network.transport import Request
+from noria.primitives.background import loop_time
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import Hash32
+from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.ids import BlobId
 
 CLOCK_SECONDS: Final = 30
+EARLY_WRITES_MAX: Final = 256
+"""Hosts remember only the latest stamps. Writes from the future must leave room for those of the present."""
 WRITE_SECONDS: Final = 40.0
 OPEN_PER_APP: Final = 64
 OPEN_PER_PEER: Final = 24
@@ -94,7 +97,7 @@ class HostServer:
             case wire.Report():
                 return await self._check(replica, body, peer)
             case wire.GetStatus():
-                return _status(replica)
+                return await _status(replica)
             case wire.GetChunks(ids) if is_trusted:
                 return wire.Chunks(await replica.content.give(ids, pins=True))
             case wire.GetChunks(ids):
@@ -125,10 +128,12 @@ class HostServer:
             return FROZEN
         if not (visit.is_read or visit.at):
             leads = replica.record.term.members[0] == self._key.address
-            if leads and not replica.meter.allows(peer):
+            if replica.meter.overdraft > 0 or (leads and not replica.meter.allows(peer)):
                 return EXHAUSTED
+            if _is_crowding(replica, visit):
+                raise Refusal("the gateway's clock is ahead, and too many writes have come early")
             return await _write(replica, Write(visit.time, visit.nonce, visit.request), peer)
-        async with asyncio.timeout(RUN_SECONDS):
+        async with asyncio.timeout(RUN_SECONDS) as limit:
             if visit.at:
                 found, is_stale = replica.heads.get(visit.at, (None,))[0], False
             else:
@@ -136,18 +141,28 @@ class HostServer:
                 found, is_stale = served.certificate, served.is_stale
             if found is None or (not visit.at and found.head.counter < visit.floor[1]):
                 raise Refusal("this host lacks that head")
-            return await self._read(replica, visit, peer, found, is_stale=is_stale)
+            return await self._read(replica, visit, peer, found, limit, is_stale=is_stale)
 
     async def _read(
-        self, replica: Replica, visit: Visit, peer: str, at: Certificate, *, is_stale: bool
+        self,
+        replica: Replica,
+        visit: Visit,
+        peer: str,
+        at: Certificate,
+        limit: asyncio.Timeout,
+        *,
+        is_stale: bool,
     ) -> Response:
         head = at.head
         write = machine.Write(max(visit.time, head.time), visit.nonce, visit.request)
         async with self._turns[replica.app.name], self._readers:
             if not replica.meter.allows(peer):
                 return EXHAUSTED
+            # Ending a run ends its worker. In a long queue, each read would otherwise end one.
+            if not limit.expired():
+                limit.reschedule(loop_time() + RUN_SECONDS)
             done, response = await replica.step(head.roots, write, peer)
-        if done.position != replica.content.position(head.roots):
+        if done.position != await replica.content.load(head.roots):
             return Response(b"This request changes the state.", status=409)
         signature = self._key.sign(wire.read_digest(head.hash, visit, blake3(response)))
         return Response(response, at.encode(), signature, is_stale=is_stale)
@@ -161,6 +176,13 @@ class HostServer:
         own = await self._visit(replica, visit, peer)
         if own.status == 409 or (own.signature and blake3(own.data) != report.response):
             replica.put(events.Caught(host))
+
+
+def _is_crowding(replica: Replica, visit: Visit) -> bool:
+    """Return whether a write is from the future, and `EARLY_WRITES_MAX` of the remembered ones still are."""
+    recent, soon = replica.record.entry.recent if replica.record.entry else b"", time.time() + 1
+    at = len(recent) - EARLY_WRITES_MAX * HASH_BYTES
+    return at >= 0 and min(visit.time, int.from_bytes(recent[at : at + 8])) > soon
 
 
 async def _write(replica: Replica, write: Write, gateway: str | None) -> Response:
@@ -180,7 +202,7 @@ async def _publish(replica: Replica, ids: tuple[BlobId, ...], peer: str) -> tupl
     """Return chunks of the current version to a stranger, if it is a static site."""
     roots = replica.roots
     is_public = replica.is_seated and roots.update and Update.decode(roots.update).is_static
-    site = replica.content.position(roots).version
+    site = (await replica.content.load(roots)).version
     if not (is_public and all(chunk == site.id or chunk in site.chunks for chunk in ids)):
         raise Refusal("only the application's owner and its hosts get these chunks")
     if replica.app.is_frozen or not replica.meter.allows(peer):
@@ -191,14 +213,15 @@ async def _publish(replica: Replica, ids: tuple[BlobId, ...], peer: str) -> tupl
     return chunks
 
 
-def _status(replica: Replica) -> wire.Status:
+async def _status(replica: Replica) -> wire.Status:
+    position = await replica.content.load(replica.roots)
     confirmed, entry = replica.record.confirmed, replica.record.entry
     pending = entry.certificate if entry else None
     return wire.Status(
         confirmed.encode() if confirmed else b"",
         confirmed.head.members if confirmed else (),
         tuple(update.encode() for update in replica.versions),
-        replica.content.position(replica.roots).state.size,
+        position.state.size,
         replica.meter.fuel,
         replica.problem,
         pending.encode()

@@ -30,6 +30,8 @@ from noria.primitives.types import ZERO_HASH, Hash32
 
 COLLECT_SECONDS: Final = 3_600
 KEEP_SECONDS: Final = 7 * DAY
+CLOSED_KEPT: Final = 16
+"""Nobody pays for a closed application, so only the newest ones stay for `KEEP_SECONDS`."""
 CURRENT_SECONDS: Final = 600
 """A host deletes nothing while its node's head is older."""
 
@@ -133,8 +135,11 @@ class Host:
                 self._transact(calls.assign_call(app_id), gas=calls.ASSIGN_GAS)
         if (proof := replica.payable) is not None and head.timestamp < proof.head.time + DAY:
             has_rent = min(proof.head.time, tenure.left_time) > tenure.rent_until
-            is_last = tenure.left_block and (has_rent or replica.meter.fuel > tenure.fuel)
-            if is_last or head.timestamp - tenure.rent_until >= COLLECT_SECONDS:
+            # A bucket refills each second, so use alone must not cause one transaction after another.
+            paid_at = app.seats[tenure.seat].time
+            has_use = replica.meter.fuel > tenure.fuel and paid_at <= tenure.left_time
+            is_last = tenure.left_block and (has_rent or has_use)
+            if is_last or head.timestamp - max(tenure.rent_until, paid_at) >= COLLECT_SECONDS:
                 # The last call has only a few blocks, so it does not wait for an hourly one.
                 call = calls.collect_call(app_id, proof, replica.meter.fuel)
                 self._once((app_id, tenure.left_block), lambda: self._send(call))
@@ -167,6 +172,9 @@ class Host:
             tenure = await views.read_tenure(self._final, final.id, self._me)
             if tenure is not None and tenure.left_block:
                 is_due = min(head.timestamp, time.time()) >= tenure.left_time + KEEP_SECONDS
+                if final.state != views.State.OPEN:
+                    newer = (each.app.closing_block > final.closing_block for each in self.replicas.values())
+                    is_due |= sum(newer) >= CLOSED_KEPT
                 if (is_due or await self._has_successor(replica, final)) and not replica.is_seated:
                     # A store that is opened again meanwhile would write to a deleted file.
                     if task := self._running.get(final.id):

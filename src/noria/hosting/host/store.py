@@ -72,6 +72,11 @@ class AppStore:
                     lacking.append(chunk)
         return lacking
 
+    def has_sizes(self, folder: Folder) -> bool:
+        """Return whether each chunk is stored, and has the size that the folder states."""
+        statement = "SELECT 1 FROM chunks WHERE id = ? AND length(data) = ?"
+        return all(self._query(statement, *row) for row in folder.chunks.items())
+
     def save(
         self,
         chunks: Mapping[BlobId, bytes],
