@@ -132,3 +132,17 @@ async def test_a_host_keeps_only_the_newest_closed_applications(tmp_path, monkey
             await cluster.chain.send(OWNER, calls.close_call(calls.app_id(name)))
         await cluster.until(lambda: len(list((tmp_path / host.hex()).glob("*.sqlite"))) == 1)
         assert cluster.replica(host, "second")
+
+
+async def test_a_visitor_cannot_try_a_form_without_its_effects(cluster):
+    host = (await cluster.open())[0]
+    await cluster.install(*list_app())
+    replica = cluster.replica(host)
+    fuel, at = replica.meter.fuel, replica.record.confirmed.head.hash
+    # The answer would tell a right password from a wrong one, and no failure would be counted.
+    for fields in ({"is_read": True}, {"at": at}):
+        assert (await cluster.visit(host, b"LOGIN / HTTP/1.1\r\n\r\n", **fields)).status == 409
+    assert replica.meter.fuel == fuel
+    # The first GET would create a file.
+    assert (await cluster.visit(host, GET)).status == 409
+    assert replica.meter.fuel > fuel

@@ -131,6 +131,8 @@ class Owner:
                             return found
                         if now == survey.update:
                             raise StartFailed(problem)
+                    elif found:
+                        problem = f"the leader has refused it with status {found.head.refusal}"
                 except _FAULTS as error:
                     problem = str(error) or "a host did not answer"
             if time.monotonic() > deadline:

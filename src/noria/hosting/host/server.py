@@ -35,6 +35,9 @@ OPEN_PER_APP: Final = 64
 OPEN_PER_PEER: Final = 24
 """Fewer than the transport allows, so that notes always pass between two hosts."""
 OPEN_PER_PEER_AND_APP: Final = 16
+READS: Final = (b"GET ", b"HEAD ")
+"""No other request runs on trial. A visitor could otherwise try passwords, and leave no count of failures."""
+WOULD_WRITE: Final = Response(b"This request may change the state.", status=409)
 FROZEN: Final = Response(b"This application's budget is used up. Its owner can top it up.", status=402)
 EXHAUSTED: Final = Response(b"This application has used its allowance for now. Try later.", status=429)
 
@@ -133,6 +136,8 @@ class HostServer:
             if _is_crowding(replica, visit):
                 raise Refusal("the gateway's clock is ahead, and too many writes have come early")
             return await _write(replica, Write(visit.time, visit.nonce, visit.request), peer)
+        if not visit.request.startswith(READS):
+            return WOULD_WRITE
         async with asyncio.timeout(RUN_SECONDS) as limit:
             if visit.at:
                 found, is_stale = replica.heads.get(visit.at, (None,))[0], False
@@ -163,7 +168,7 @@ class HostServer:
                 limit.reschedule(loop_time() + RUN_SECONDS)
             done, response = await replica.step(head.roots, write, peer)
         if done.position != await replica.content.load(head.roots):
-            return Response(b"This request changes the state.", status=409)
+            return WOULD_WRITE
         signature = self._key.sign(wire.read_digest(head.hash, visit, blake3(response)))
         return Response(response, at.encode(), signature, is_stale=is_stale)
 
