@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import random
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -154,8 +155,10 @@ async def test_a_request_arrives_exactly_and_a_response_leaves_exactly(tmp_path:
         assert (await visitor.ask("GET", "/split")).status == 500
         assert (await visitor.ask("GET", "/a b")).status == 400
 
-        first, second = await visitor.json("/random"), await visitor.json("/random")
-        assert all(one != other for one, other in zip(first, second, strict=True))
+        for target in ("/random", "/generators"):
+            first, second = await visitor.json(target), await visitor.json(target)
+            assert all(one != other for one, other in zip(first, second, strict=True))
+        assert await visitor.json("/seeded") == random.Random(7).random()
         scrypt = hashlib.scrypt(b"a b", salt=b"", n=16, r=2, p=1)
         assert await visitor.json("/hashes") == [
             scrypt.hex(),

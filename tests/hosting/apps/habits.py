@@ -25,6 +25,8 @@ logging.basicConfig(filename="app.log", format="%(message)s")
 kept, pool = [], ThreadPoolExecutor()
 atexit.register(lambda: kept and Path("exit.txt").write_text("saved"))
 tempfile.gettempdir()
+unseeded, seeded = random.Random(), random.Random(7)
+memory.execute("CREATE TABLE tokens (token DEFAULT (hex(randomblob(8))))")
 
 
 def insert(connection):
@@ -74,6 +76,13 @@ ACTIONS = {
     "scratch": lambda: Path("/tmp/upload").write_text("x"),
     "thread": lambda: threading.Thread(target=buffered).start(),
     "random": lambda: [random.random(), secrets.token_hex(), str(uuid.uuid4()), tempfile.mkdtemp()],
+    "generators": lambda: [
+        unseeded.random(),
+        *db.execute("SELECT random(), hex(randomblob(8))").fetchone(),
+        *sqlite3.Connection("rows.db").execute("SELECT random()").fetchone(),
+        *memory.execute("INSERT INTO tokens DEFAULT VALUES RETURNING token").fetchone(),
+    ],
+    "seeded": seeded.random,
     "hashes": lambda: [
         hashlib.scrypt(b"a b", salt=b"", n=16, r=2, p=1).hex(),
         hashlib.pbkdf2_hmac("SHA512", bytearray(b"a"), b"b", 3).hex(),

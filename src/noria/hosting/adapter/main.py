@@ -3,14 +3,13 @@
 import gc
 import json
 import os
-import random
 import sys
 import tempfile
 import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-from . import frameworks, leftovers, stand_ins
+from . import frameworks, leftovers, seeds, stand_ins
 from .messages import Request, Response, plain
 from .servers import Asgi, is_asgi, wsgi
 
@@ -24,7 +23,7 @@ def start() -> None:
         settings = json.loads(Path("/noria/settings.json").read_bytes())
         os.environ.update(settings["variables"])
         os.chdir("/app")
-        random.seed()
+        seeds.install()
         stand_ins.install()
         application = frameworks.load(settings["entry"])
         _answer = Asgi(application) if is_asgi(application) else lambda request: wsgi(application, request)
@@ -39,7 +38,7 @@ def start() -> None:
 
 def serve() -> None:
     """Answer the request on stdin. Exit with 1, which discards all changes, if a write has failed."""
-    random.seed(int.from_bytes(os.urandom(32)))
+    seeds.renew()
     vars(tempfile)["_name_sequence"] = None
     try:
         request = Request(b"".join(iter(lambda: os.read(0, 1 << 16), b"")))
