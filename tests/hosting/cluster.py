@@ -27,7 +27,7 @@ from tests.network.memory import MemoryNetwork
 
 PATIENT = Timing(silence=30)
 """No host fails, however busy the machine is."""
-QUICK = Timing(silence=1.5, vacancy=4)
+QUICK = Timing(silence=3, vacancy=4)
 
 
 class Cluster:

@@ -50,6 +50,12 @@ async def test_every_member_takes_writes_and_reads_them(cluster, hosts):
     assert (await cluster.visit(hosts[2], GET)).data == HEAD + items
 
 
+async def test_a_burst_of_writes_at_a_follower_needs_no_heartbeat(cluster, hosts):
+    async with asyncio.timeout(30):  # The next eight heartbeats take 40 s.
+        answers = await asyncio.gather(*(cluster.visit(hosts[2], post(number)) for number in range(16)))
+    assert sorted(len(each.data) - len(HEAD) for each in answers) == list(range(4, 68, 4))
+
+
 async def test_a_repeated_visit_writes_once_and_no_read_runs_at_another_date(cluster, hosts):
     visit = wire.Visit(post(1), int(time.time()), bytes(16))
     answers = [await cluster.ask(host, visit, wire.Response, key=None) for host in hosts]
@@ -213,4 +219,5 @@ async def test_damaged_calls_are_refused_or_answered(cluster, hosts):
         except Refusal:
             refused += 1
     assert 450 < refused < 900
+    assert cluster.replica(hosts[0]) is replica
     assert (await cluster.visit(hosts[0], post(1))).data == HEAD + b"0001"

@@ -94,9 +94,9 @@ class Replica:
         self.payable: Certificate | None = None
         self.heads: dict[Hash32, tuple[Certificate, float]] = {}
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
-        self._epoch = time.time() - loop_time()
+        self._epoch = time.time() - _uptime()
         self._member = Member(
-            tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + loop_time()
+            tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + _uptime()
         )
         self._events: asyncio.Queue[events.Event] = asyncio.Queue()
         self._tickets = count()
@@ -116,7 +116,7 @@ class Replica:
         self._tasks.spawn(self._tidy())
         try:
             while True:
-                for action in self._member.handle(await self._events.get(), self._epoch + loop_time()):
+                for action in self._member.handle(await self._events.get(), self._epoch + _uptime()):
                     await self._perform(action)
                 self._remember()
         finally:
@@ -214,7 +214,7 @@ class Replica:
                 self._whole = whole
             case events.Send(host, note):
                 if host not in self._notes:
-                    self._notes[host] = deque(maxlen=8)
+                    self._notes[host] = deque(maxlen=512)
                     self._tasks.spawn(self._send(host))
                 self._notes[host].append(note)
             case Run():
@@ -233,8 +233,10 @@ class Replica:
     async def _send(self, host: Address) -> None:
         while notes := self._notes[host]:
             data = encode(notes.popleft())
-            with suppress(TransportError):
+            try:
                 await self.ask(host, Replicate(data), self._tools.timing.silence + len(data) / 100_000)
+            except TransportError:
+                notes.clear()
         del self._notes[host]
 
     async def _prove(self, task: events.Prove) -> None:
@@ -359,6 +361,11 @@ class Replica:
                     if is_missed and update.is_from(self.app.lease, self.app.owner):
                         await self.content.fetch(update.root)
                         self._keep(update)
+
+
+def _uptime() -> float:
+    """Return monotonic seconds that also pass while the machine sleeps, because leases must expire then."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def _seats(app: App) -> Seats:
