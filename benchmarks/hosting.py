@@ -78,7 +78,7 @@ TEMPLATE: Final = '<ul>{% for id, text in posts %}<li id="{{ id }}">{{ text }}</
 NGINX: Final = """
 daemon off; master_process off; pid nginx.pid; events {{}}
 http {{
-    access_log off; sendfile on; keepalive_requests 1000000;
+    access_log off; sendfile on; tcp_nopush on; keepalive_requests 1000000;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
     server {{ listen 127.0.0.1:{port}; root {root}; }}
 }}
