@@ -84,7 +84,7 @@ class Backup:
         if signer_of(_digest(head), Signature(files.pop("proof/signature"))) != owner:
             raise ValueError("its head was altered, or another account saved it")
         certificate = msgspec.msgpack.decode(head, type=Certificate)
-        roots, folders, chunks = certificate.head.roots, [], {}
+        roots, folders, chunks = certificate.head.roots, [], dict[BlobId, bytes]()
         for part, root in (("version", roots.version), ("state", roots.state)):
             if blob_id(manifest := files.pop(f"proof/{part}")) != root:
                 raise ValueError(f"its {part} differs from its head")

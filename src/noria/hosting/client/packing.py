@@ -139,7 +139,7 @@ def _own_files(path: Path) -> tuple[dict[str, bytes], list[str]]:
         if Path.home().resolve().is_relative_to(real):
             raise CannotHost(f"{path} is or holds your home folder; give the application a folder of its own")
         return _read(path, "", real.name if (real / "__init__.py").exists() else "")
-    own, waiting, beside = {}, [path.name], set(os.listdir(path.parent))  # noqa: PTH208
+    own, waiting, beside = dict[str, bytes](), [path.name], set(os.listdir(path.parent))  # noqa: PTH208
     waiting += BESIDE_SCRIPT * (path.suffix == ".py")
     while waiting:
         if (name := waiting.pop()) in beside:
@@ -184,7 +184,7 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
 
 def _find_entry(own: dict[str, bytes]) -> str:
     """Return the module that holds the application, or nothing."""
-    groups = [[name] for name in SCRIPTS if name in own]
+    groups: list[list[str]] = [[name] for name in SCRIPTS if name in own]
     for file in ("wsgi.py", "__init__.py", *SCRIPTS[1:]):
         names = [name for name in own if name.partition("/")[2] == file]
         groups.append(

@@ -76,7 +76,7 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
     installed = {normalised(each.name or ""): each for each in reversed([*metadata.distributions(path=path)])}
     tops = {name: _top_levels(each) for name, each in installed.items()}
     local = {name.partition("/")[0].removesuffix(".py") for name in own if name.endswith(".py")}
-    waiting, needed = list(filter(None, _declared(folder))), {}
+    waiting, needed = list(filter(None, _declared(folder))), dict[str, str]()
     missing = [name for name in waiting if name[0].isalnum() and normalised(name) not in (*installed, *STUBS)]
     for file in (file for file in own if file.endswith(".py") and not TESTS.search(file)):
         for top, is_optional in imports(own[file]):
