@@ -134,6 +134,28 @@ async def test_time_and_randomness_follow_the_write_and_the_secret_key(site: Sit
     assert again.response != answered.response
 
 
+async def test_the_clock_never_repeats_within_a_second(site: Site) -> None:
+    await site.deploy("born = time.time_ns()")
+    backup, seen = site.position.state, [await site.ask("born")]
+
+    async def see(code: str) -> None:
+        site.time = NOW
+        seen.extend(await site.ask(f"first = time.time_ns();{code};first, time.time_ns()"))
+
+    for work in ("sum(range(10**6))", "bytes(1 << 20)", "0", "0"):
+        await see(f"{work};put(str(time.time_ns() // 10**6))")
+    assert len(site.position.state.entries) == 4
+    site.time = NOW
+    await site.update(site.position.version, site.read, backup)
+    seen.append(await site.ask("born"))
+    await see("put('a')")
+    before = site.position
+    await see("put('a')")
+    assert site.position == before
+    assert seen == sorted(set(seen))
+    assert seen[-1] < (NOW + 2) * 10**9
+
+
 async def test_removals_renames_and_empty_folders_persist_across_updates(site: Site) -> None:
     files = {"a": b"A", "b": b"B", "c": b"C", "only/d": b"D", "tree/e": b"E"}
     await site.deploy(files=files)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from noria.hosting.runner import App, Chunks, Ran, Runner
-from noria.hosting.state import keyed_seed, state_of
+from noria.hosting.state import clock_of, keyed_seed, salt_at, state_of
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import Folder
 from noria.work.ids import BlobId
@@ -19,7 +19,7 @@ NOTHING: Final = state_of((), b"")
 class Position:
     """An application between two writes. The default is the position before its first version.
 
-    The last start-up began with `start_state` at `start_time`. A state's salt is the secret key of its seeds.
+    The last start-up began with `start_state` at `start_time`.
     """
 
     version: Folder = NOTHING
@@ -76,6 +76,9 @@ async def step(runner: Runner, position: Position, write: Write, chunks: Chunks)
         state = write.state or position.state
         if not state.salt:
             state = state_of(state.entries, blake3(b"noria/app-key/1" + write.entropy))
+        if (clock := clock_of(position.state)) > clock_of(state):
+            # A backup does not turn the clock back.
+            state = state_of(state.entries, salt_at(state, clock))
         return await _start(runner, position, App(write.version, state, write.time), Ran(state), chunks)
     if write.request is None:
         return Step(position)

@@ -19,12 +19,24 @@ STATE_BYTES_MAX: Final = 256 << 20
 REMOVED: Final = "noria/removed/"
 """An empty file in this directory hides the version's entry whose path has that blob id."""
 
+KEY_BYTES: Final = 32
+_CLOCK_MAX: Final = 10**9 << 33
 _RECORD: Final = struct.Struct("<cII")
 
 
-def state_of(entries: Iterable[Entry], key: bytes) -> Folder:
-    """Return a state, or raise `InvalidFolder`. Its salt is the secret `key` of its seeds."""
-    return Folder(entries, CHUNK_BYTES, key, bytes_max=STATE_BYTES_MAX)
+def state_of(entries: Iterable[Entry], salt: bytes) -> Folder:
+    """Return a state, or raise `InvalidFolder`. Its `salt` is the secret key of its seeds, then its clock."""
+    return Folder(entries, CHUNK_BYTES, salt, bytes_max=STATE_BYTES_MAX)
+
+
+def clock_of(state: Folder, time: int = 0) -> int:
+    """Return the nanosecond at which a run starts that has `state` and comes in the second `time`."""
+    return min(max(time * 10**9, int.from_bytes(state.salt[KEY_BYTES:])), _CLOCK_MAX)
+
+
+def salt_at(state: Folder, clock: int) -> bytes:
+    """Return the salt of a state with the same key, whose runs start no earlier than `clock`."""
+    return state.salt[:KEY_BYTES].ljust(KEY_BYTES, b"\0") + clock.to_bytes(8)
 
 
 def keyed_seed(state: Folder, time: int, *parts: bytes) -> bytes:
@@ -58,9 +70,12 @@ class Output:
             for tag in (b"r", b"s", b"a", b"l")
         )
 
-    def applied(self, version: Folder, state: Folder) -> Folder:
-        """Return the state after the run, or raise `InvalidFolder` if it exceeds a limit."""
-        if not (self.removed or self.changed or self.added):
+    def applied(self, version: Folder, state: Folder, clock: int, *, is_start: bool) -> Folder:
+        """Return the state after the run, or raise `InvalidFolder` if it exceeds a limit.
+
+        It keeps `clock` if a file differs or the run is a start-up, so a read stays a read.
+        """
+        if not (is_start or self.removed or self.changed or self.added):
             return state
         entries = {entry.path: entry for entry in state.entries}
         for path in self.removed:
@@ -73,7 +88,9 @@ class Output:
             while parent := posixpath.dirname(parent):
                 entries.pop(parent + "/", None)
             entries[entry.path] = entry
-        return state_of(entries.values(), state.salt)
+        if not is_start and entries == {entry.path: entry for entry in state.entries}:
+            return state
+        return state_of(entries.values(), salt_at(state, clock))
 
     def outdates(self, start: Output, state: Folder, read: Read) -> bool:
         """Return whether this run, which led to `state`, changed something that a start-up depends on."""

@@ -10,7 +10,7 @@ from typing import Final
 from noria import _core
 from noria.hosting import version as versions
 from noria.hosting.kdf import derive
-from noria.hosting.state import STATE_BYTES_MAX, Output, keyed_seed
+from noria.hosting.state import KEY_BYTES, STATE_BYTES_MAX, Output, clock_of, keyed_seed
 from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.ids import blob_id
 from noria.work.pool import channel, process
@@ -24,6 +24,9 @@ CHANGED_BYTES_MAX: Final = 16 << 20
 RESPONSE_BYTES_MAX: Final = 16 << 20
 CHUNKS_KEPT: Final = 1024
 APPS_KEPT: Final = 64
+FUEL_PER_NANOSECOND: Final = 16
+PAUSE_NANOSECONDS: Final = 10**6
+"""Separates two writes, so that their times also differ in whole milliseconds."""
 
 PREPARE, START, SERVE = range(3)
 """The ``status`` of a `RUN`. ``number`` is its time, and ``other`` the start-up's. Parts: the ids of the
@@ -42,6 +45,7 @@ class _App:
     version: Folder
     state: Folder
     """The latest state, which saves parsing it again."""
+    start_clock: int
     environment: list[str]
     program: _core.Program | None = None
     start: Output | None = None
@@ -101,7 +105,8 @@ class _Worker(process.Worker):
     def keep(self, key: tuple[bytes, int], app: _App) -> None:
         """Keep an image. An application has at most two, so that its start-ups cannot evict all others."""
         self.apps.pop(key, None)
-        for old in [old for old, other in self.apps.items() if other.state.salt == app.state.salt][:-1]:
+        secret = app.state.salt[:KEY_BYTES]
+        for old in [old for old, other in self.apps.items() if other.state.salt[:KEY_BYTES] == secret][:-1]:
             del self.apps[old]
         room = self.images_bytes_max - app.size
         while self.apps and (len(self.apps) == APPS_KEPT or sum(a.size for a in self.apps.values()) > room):
@@ -114,7 +119,8 @@ class _Worker(process.Worker):
             raise versions.InvalidVersion("an application's chunks have 64 KiB; pack it with `noria deploy`")
         read = partial(self.chunk, request.first)
         settings = versions.Settings.of(version, read)
-        app = _App(version, state, [f"{name}={value}" for name, value in settings.variables.items()])
+        environment = [f"{name}={value}" for name, value in settings.variables.items()]
+        app = _App(version, state, clock_of(state, request.other), environment)
         if settings.kind == "python":
             app.program = self.runtime()
             seed = keyed_seed(state, request.other, b"start", version.id)
@@ -130,13 +136,13 @@ class _Worker(process.Worker):
         """Run a request, or a start-up if there are `scripts`."""
         if app.program is None:
             return Frame(channel.DONE, Status.FAILED, second=b"a static site runs no requests")
-        read = partial(self.chunk, request.first)
+        read, clock = partial(self.chunk, request.first), clock_of(app.state, time)
         outcome, image = app.program.run_app(
             b"" if scripts else request.third,
             START_FUEL if scripts else REQUEST_FUEL,
             seed=seed,
             manifests=(app.version.manifest, app.state.manifest),
-            times=(min(request.other, 1 << 33) * 10**9, min(time, 1 << 33) * 10**9),
+            times=(app.start_clock, clock),
             room=min(CHANGED_BYTES_MAX, STATE_BYTES_MAX - app.state.size),
             environment=app.environment,
             read_chunk=read,
@@ -152,8 +158,9 @@ class _Worker(process.Worker):
         output = Output(outcome.output)
         if len(output.response) > RESPONSE_BYTES_MAX:
             return failed(Status.OUTPUT_LIMIT, "the response exceeds 16 MiB")
+        clock += outcome.fuel // FUEL_PER_NANOSECOND + PAUSE_NANOSECONDS
         try:
-            state = output.applied(app.version, app.state)
+            state = output.applied(app.version, app.state, clock, is_start=bool(scripts))
         except InvalidFolder as error:
             return failed(Status.OUTPUT_LIMIT, f"the state is full: {error}")
         is_due = app.start is not None and output.outdates(app.start, state, read)
