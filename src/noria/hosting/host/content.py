@@ -52,11 +52,10 @@ class Content:
 
     def position(self, roots: Roots) -> Position:
         """Return the folders of stored roots. It blocks, for a second if a manifest is large."""
-        return (
-            Position(*map(self._store.folder, folders_of(roots)), roots.start_time)
-            if roots.update
-            else Position()
-        )
+        if not roots.update:
+            return Position()
+        version, state, start_state = map(self._store.folder, folders_of(roots))
+        return Position(version, state, start_state, roots.start_time)
 
     async def load(self, roots: Roots) -> Position:
         """Return `position` without blocking the event loop."""

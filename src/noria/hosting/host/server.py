@@ -98,7 +98,8 @@ class HostServer:
                 replica.meter.charge(0 if response.status else BYTE_FUEL * len(response.data), peer)
                 return response
             case wire.Report():
-                return await self._check(replica, body, peer)
+                await self._check(replica, body, peer)
+                return None
             case wire.GetStatus():
                 return await _status(replica)
             case wire.GetChunks(ids) if is_trusted:
@@ -110,7 +111,8 @@ class HostServer:
             case wire.Offer(manifest) if is_owner and replica.is_seated:
                 return wire.Missing(tuple(await replica.content.offer(manifest)))
             case wire.Chunks(chunks) if is_owner and replica.is_seated:
-                return await replica.content.upload(chunks)
+                await replica.content.upload(chunks)
+                return None
             case wire.Install(update) if is_owner and update:
                 # The first update's nonce becomes the application's secret key.
                 return await _write(

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, FolderId, InvalidFolder
@@ -127,7 +127,7 @@ class AppStore:
     def _folder(self, root: FolderId) -> Folder:
         return EMPTY_FOLDER if root == EMPTY_FOLDER.id else Folder.parse(self.read(root))
 
-    def _query(self, statement: str, *values: object) -> list[sqlite3.Row]:
+    def _query(self, statement: str, *values: object) -> list[Any]:
         with self._reading:
             return self._reader.execute(statement, values).fetchall()
 
