@@ -51,6 +51,8 @@ TICK_SECONDS: Final = 0.1
 RUN_SECONDS: Final = 30.0
 SWEEP_SECONDS: Final = 20
 EVENTS_MAX: Final = 256
+NOTES_BYTES_MAX: Final = 32 << 20
+"""For the requests in the notes that wait for one host."""
 VERSIONS_KEPT: Final = 5
 FUEL_PER_SECOND: Final = 10**9
 """What a run costs that is ended before it has reported its fuel."""
@@ -148,7 +150,8 @@ class Replica:
     async def read(self) -> Serve:
         """Wait for the head at which a read runs."""
         ticket = next(self._tickets)
-        self._reads[ticket] = answer = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[Serve] = asyncio.get_running_loop().create_future()
+        self._reads[ticket] = answer
         try:
             self.put(events.Read(ticket))
             return await answer
@@ -216,7 +219,9 @@ class Replica:
                 if host not in self._notes:
                     self._notes[host] = deque(maxlen=512)
                     self._tasks.spawn(self._send(host))
-                self._notes[host].append(note)
+                (notes := self._notes[host]).append(note)
+                while sum(len(w.request) for n in notes for w in (n.write, n.forward) if w) > NOTES_BYTES_MAX:
+                    notes.popleft()
             case Run():
                 self._tasks.spawn(self._run(action))
             case events.Prove():
@@ -275,7 +280,7 @@ class Replica:
             if run.may_refuse and self.meter.overdraft > OVERDRAFT_MAX:
                 return Finished(None, refusal=429)
             version = await self.content.fetch(update.root)
-            state = update.state and await self.content.fetch(update.state)
+            state = await self.content.fetch(update.state) if update.state else None
             # A chunk of another size would end the worker, and all tenants' images, in each request.
             for folder in filter(None, (version, state)):
                 if not await asyncio.to_thread(self.store.has_sizes, folder):
@@ -310,7 +315,7 @@ class Replica:
 
     def _remember(self) -> None:
         self.record = record = self._member.record
-        for each in filter(None, (record.entry and record.entry.certificate, record.confirmed)):
+        for each in filter(None, (record.entry.certificate if record.entry else None, record.confirmed)):
             self.heads[each.head.hash] = each, loop_time()
         if record.confirmed and self._tools.key.address in record.confirmed.head.members:
             self.payable = record.confirmed
