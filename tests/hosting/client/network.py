@@ -38,16 +38,17 @@ class Owner:
     def json(self, *words):
         return json.loads(self.says(*words, "--json"))
 
-    def members(self, name: str) -> list[NodeEntry]:
-        """Return the hosts that answer and sign, with the leader first."""
-        hosts = self.json("app", "status", name)["hosts"]
+    def three_members(self, name: str) -> list[NodeEntry]:
+        """Wait until three hosts answer and sign, and return them with the leader first."""
         nodes = {node.address.lower(): node for node in self.network.nodes}
-        return [
-            nodes[address.lower()]
-            for role in ("leader", "member")
-            for address, host in hosts.items()
-            if host["answers"] and host["role"] == role
-        ]
+
+        def members() -> list[NodeEntry]:
+            hosts = self.json("app", "status", name)["hosts"]
+            roles = {address: host["role"] for address, host in hosts.items() if host["answers"]}
+            assert sorted(roles.values()) == ["leader", "member", "member"], hosts
+            return [nodes[address.lower()] for address in sorted(roles, key=roles.get)]
+
+        return wait_for("three members work", members, SECONDS, pause=3)
 
 
 @contextmanager

@@ -64,6 +64,7 @@ def test_the_life_of_an_application(tmp_path, monkeypatch):
 
         Path("variables").write_text("GREETING=two:")
         Path("book/book.txt").write_text("hidden")
+        assert_one_line_error(owner.run(*DEPLOY[:-2]), 2, "would lose its variables GREETING")
         update = owner.json(*DEPLOY)
         assert (update["version"], update["hidden"]) == (2, ["book.txt"])
         assert 0 < update["uploaded_bytes"] < 1000

@@ -129,9 +129,14 @@ def deploy(
 
     async def run() -> None:
         async with session(name, node, key, pays=True) as now:
-            is_open = await now.lease.find_open()
+            old = await now.lease.find_open()
+            if old and not env_file and (names := await Owner(now.links, old, key).variables()):
+                raise BadArgument(
+                    f"{name} would lose its variables {', '.join(names)}: pass --env-file again, or an empty "
+                    "file to remove them"
+                )
             await try_start(packed, show_log)
-            if not is_open:
+            if not old:
                 await now.lease.await_enrolment()
                 await _open(now.lease, *await terms.check(now.lease))
             elif terms != Terms():

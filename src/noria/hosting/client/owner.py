@@ -21,7 +21,7 @@ from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
-from noria.hosting.version import FILES, InvalidVersion, Update
+from noria.hosting.version import FILES, SETTINGS, InvalidVersion, Settings, Update
 from noria.network.errors import TransportError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -87,6 +87,14 @@ class Owner:
     async def folder(self, root: Hash32) -> Folder:
         """Download a manifest."""
         return Folder.parse((await self._download([BlobId(root)]))[BlobId(root)])
+
+    async def variables(self) -> list[str]:
+        """Return the names of the running version's variables."""
+        if not (update := (await self.survey()).update):
+            return []
+        version = await self.folder(update.root)
+        ids = [chunk for entry in version.entries if entry.path == SETTINGS for chunk in entry.chunks]
+        return list(Settings.of(version, (await self._download(ids)).__getitem__).variables)
 
     async def install(
         self,
