@@ -55,9 +55,10 @@ async def test_two_commands_at_once_lock_one_budget_and_get_it_back(chain):
     await while_mining(chain, *(each.open(BUDGET + n, PRICE, USE, []) for n, each in enumerate(leases)))
     first, second = await while_mining(chain, *(each.with_hosts() for each in leases))
     assert (first, len(first.hosts), first.escrow // NOR) == (second, 3, 50)
-    assert (await Lease(chain.access, STRANGER, "notes").top_up(NOR)).escrow == first.escrow + NOR
+    [richer] = await while_mining(chain, Lease(chain.access, STRANGER, "notes").top_up(NOR))
+    assert richer.escrow == first.escrow + NOR
 
-    closed = await leases[0].close()
+    [closed] = await while_mining(chain, leases[0].close())
     assert await leases[1].close() == closed
     with pytest.raises(LeaseError, match="notes is closing"):
         await leases[0].find_open()

@@ -1,5 +1,7 @@
 """What an owner gets from hosts in one process."""
 
+from dataclasses import replace
+
 import pytest
 
 from noria.hosting.client.owner import Owner
@@ -30,3 +32,14 @@ async def test_a_frozen_application_with_one_host_gives_its_backup(tmp_path):
         await cluster.stop(second)
         backup = await owner.backup(survey := await owner.survey())
         assert (list(survey.answers), backup.version, backup.chunks) == ([third], version, chunks)
+
+
+async def test_an_installation_follows_a_draw_that_has_replaced_the_one_it_knew(tmp_path):
+    version, read = version_of({"app/index.html": b"hello"}, "static")
+    async with hosting_cluster(tmp_path) as cluster:
+        await cluster.open()
+        app = await cluster.chain.app()
+        owner = Owner(cluster.links(), replace(app, lease=b"o" * 32), OWNER)
+        chunks = {chunk: read(chunk) for chunk in version.chunks}
+        confirmed = await owner.install(version, chunks, is_static=True, seconds=60)
+        assert (confirmed.head.lease, confirmed.head.roots.version) == (app.lease, version.id)

@@ -102,9 +102,11 @@ def close(
 
     async def run() -> None:
         async with session(name, node, key, pays=True) as now:
-            if (await now.lease.read()).state == State.OPEN:
-                await now.save_first(force)
+            is_open = (await now.lease.read()).state == State.OPEN
+            saved = await now.save_first(force) if is_open else None
             record, facts = await now.lease.close(), now.access.facts
+            if saved:  # Visitors could still write until the transaction.
+                await now.save_first(True, saved)
             last = record.closing_block + facts.number("close_blocks")
             if (blocks := last + 1 - (await now.access.head()).number) > 0:
                 when = format_duration(blocks * block_seconds(facts.parameters))

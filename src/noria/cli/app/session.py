@@ -54,10 +54,11 @@ class Session:
         """Return the open application's hosts, after their draw if that is due."""
         return Owner(self.links, await self.lease.with_hosts(), self.lease.key)
 
-    async def save_first(self, force: bool) -> Survey:
-        """Save a backup in the current folder, before a command destroys the state."""
+    async def save_first(self, force: bool, saved: Survey | None = None) -> Survey:
+        """Save a backup in the current folder before the state is destroyed, unless it is `saved`."""
         owner = Owner(self.links, await self.lease.read(), self.lease.key)
-        if not (survey := await owner.survey()).is_blank:
+        survey = await owner.survey()
+        if not survey.is_blank and not (saved and survey.roots in (None, saved.roots)):
             try:
                 backup = await owner.backup(survey)
                 date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())

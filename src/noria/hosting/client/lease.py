@@ -21,6 +21,8 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
 BLOCK_SECONDS_MAX: Final = 180.0
+CONFIRMATIONS: Final = 2
+"""Short reorganisations are common, and one that changes the draw empties a new application."""
 YOUNG_BLOCKS: Final = 90
 """The miners of a new chain may need this long to compile Python, before they offer hosting."""
 RIVAL_BLOCKS: Final = 3
@@ -43,7 +45,7 @@ class Lease:
 
     def __init__(self, access: ChainAccess, key: PrivateKey, name: str) -> None:
         self.access, self.key, self.name, self._id = access, key, name, calls.app_id(name)
-        self._sender = TransactionSender(access, key)
+        self._sender = TransactionSender(access, key, confirmations=CONFIRMATIONS)
 
     async def read(self) -> App:
         """Return the application, or raise `LeaseError` unless it is this account's."""

@@ -14,7 +14,8 @@ import msgspec
 
 from noria.hosting import messages
 from noria.hosting.client.backups import Backup
-from noria.hosting.heads import Certificate, InvalidCertificate
+from noria.hosting.client.lease import find_app
+from noria.hosting.heads import Certificate, InvalidCertificate, Roots
 from noria.hosting.hosts import Hosts
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
@@ -55,6 +56,11 @@ class Survey:
     def is_blank(self) -> bool:
         """Whether no host can hold a version or a state."""
         return not self.faults and self.update is None
+
+    @property
+    def roots(self) -> Roots | None:
+        """The folders of the newest confirmed head."""
+        return self.confirmed.head.roots if self.confirmed else None
 
     @property
     def problem(self) -> str:
@@ -112,6 +118,9 @@ class Owner:
         assert self._key
         deadline, order, turn = time.monotonic() + seconds, None, 0
         while True:
+            # A reorganisation can draw other hosts.
+            lease, self.app = self.app.lease, await find_app(self._links.access, self.app.name)
+            order = order if self.app.lease == lease else None
             survey = await self.survey()
             problem, number = survey.problem, survey.update.number if survey.update else 0
             if survey.confirmed and survey.update:
@@ -133,14 +142,16 @@ class Owner:
                 try:
                     body = messages.Install(order.encode())
                     answer = await self._ask(hosts[turn % len(hosts)], body, messages.Response, CALL_SECONDS)
-                    problem = answer.data[-4000:].decode(errors="replace")
-                    if (found := self._checked(answer.confirmed)) and not found.head.refusal:
+                    problem = answer.data[:300].decode(errors="replace") or "they follow an earlier draw"
+                    if (found := self._checked(answer.confirmed)) and found.head.refusal:
+                        problem = f"the leader has refused it with the status {found.head.refusal}"
+                        if found.head.refusal == 429:
+                            raise HostsFailed("the updates have used more than --use allows: try again later")
+                    elif found:
                         if (now := self._signed(found.head.roots.update)) == order:
                             return found
                         if now == survey.update:
-                            raise StartFailed(problem)
-                    elif found:
-                        problem = f"the leader has refused it with status {found.head.refusal}"
+                            raise StartFailed(answer.data[-4000:].decode(errors="replace"))
                 except _FAULTS as error:
                     problem = str(error) or "a host did not answer"
             if time.monotonic() > deadline:
