@@ -83,7 +83,7 @@ class Owner:
         answers, faults = await self._ask_all(messages.GetStatus(), Status)
         heads = [found for each in answers.values() if (found := self._checked(each.confirmed))]
         newest = max(heads, key=lambda each: each.head.counter, default=None)
-        return Survey(answers, faults, newest, newest and self._signed(newest.head.roots.update))
+        return Survey(answers, faults, newest, self._signed(newest.head.roots.update) if newest else None)
 
     def versions(self, survey: Survey) -> list[Update]:
         """Return the versions that hosts keep, newest first. Only the owner's signatures count."""
@@ -136,7 +136,7 @@ class Owner:
                 folders, began = [version, state] if state else [version], time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
                 deadline += 0 if order else time.monotonic() - began
-                order = Update(number + 1, version.id, state and state.id, is_static).signed(
+                order = Update(number + 1, version.id, state.id if state else None, is_static).signed(
                     self.app.lease, self._key
                 )
                 try:
