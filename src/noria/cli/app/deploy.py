@@ -43,6 +43,8 @@ from noria.work.files.manifest import Folder
 from noria.work.ids import BlobId
 
 INSTALL_SECONDS: Final = 180
+RENT_PER_USE_MAX: Final = 1_000
+"""A thousandth of the rent pays for about 250 small pages."""
 FINALITY_EPOCHS: Final = 4
 """Hosts obey a reset when it is final."""
 
@@ -93,8 +95,10 @@ class Terms:
             if self.use is None
             else amount_option(self.use.removesuffix("/day"), "--use")
         )
-        if not use:
-            raise BadArgument('--use 0 would refuse every visitor: allow some, such as "3 NOR/day"')
+        if use < (least := money.daily_rent(price) // RENT_PER_USE_MAX):
+            raise BadArgument(
+                f'this --use would refuse most visitors: allow "{exact_amount(least)}/day" or more'
+            )
         await lease.check_budget(budget, price, use)
         return budget, price, use, allowed
 
