@@ -368,6 +368,8 @@ def _print_earnings(found: dict[str, Any], *, has_bond: bool) -> None:
         f"{count_of(totals['jobs'], 'job')}, {totals['fuel']:,} fuel: {nor(totals, 'earnedWei')} earned, "
         f"{nor(totals, 'paidWei')} paid, {nor(totals, 'gasWei')} spent on gas{credit}"
     )
+    if int(totals.get("hostingWei", 0)):
+        print(f"hosting: {nor(totals, 'hostingWei')} collected, after the protocol fee and before gas")
 
 
 def _compare_price(rpc: str, miner: Address) -> None:

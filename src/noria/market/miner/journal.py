@@ -335,6 +335,10 @@ class MinerJournal:
         """Return the sums of the last `count` days and the unpaid amount; see `days.read`."""
         return await self._read(lambda connection: days.read(connection, count, fee_basis_points))
 
+    async def hosting_income(self) -> dict[date, int]:
+        """Return the wei that hosting paid on each day, after the protocol fee."""
+        return await self._read(days.read_hosting)
+
     async def counted_height(self) -> int | None:
         """Return the height up to which the days include the miner's blocks, if they include any."""
         return await self._read(days.counted_height)

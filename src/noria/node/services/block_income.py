@@ -1,4 +1,4 @@
-"""Adds a miner's final blocks, with their rewards and tips, to its earnings by day."""
+"""Adds a miner's final blocks, with their rewards and tips, and its pay as a host to its earnings by day."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ import msgspec
 import structlog
 
 from noria._core import Engine, Header, HistoryRemoved, NoriaError
+from noria.bindings.access import ChainAccessError
+from noria.bindings.access_json import LogJson, decode_log
+from noria.bindings.market.values import split_price
 from noria.chain.blocks.store import BlockStoreError
 from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.blocks import decode_block
-from noria.execution.contract import RewardPool
-from noria.execution.system_contracts import REWARD_POOL
+from noria.execution.contract import Hosting, RewardPool, Settlement
+from noria.execution.system_contracts import HOSTING, REWARD_POOL
 from noria.market.miner.journal import MinerJournal, MinerJournalError
 from noria.market.miner.journal_records import Statement
 from noria.market.miner.payment import days
@@ -22,6 +25,8 @@ from noria.primitives.types import Address
 
 PAUSE_SECONDS: Final = 10.0
 STEP_BLOCKS: Final = 128
+_LOGS_MAX: Final = 1_000_000
+"""More than the gas of one block pays for."""
 
 _log = structlog.get_logger(__name__)
 
@@ -31,7 +36,7 @@ async def follow_blocks(chain: ConsensusChain, journal: MinerJournal, miner: Add
     while True:
         try:
             await count_blocks(chain, journal, miner)
-        except (MinerJournalError, BlockStoreError, NoriaError) as error:
+        except (MinerJournalError, BlockStoreError, ChainAccessError, NoriaError) as error:
             _log.warning("blocks_not_counted", reason=str(error))
         await asyncio.sleep(PAUSE_SECONDS)
 
@@ -53,6 +58,8 @@ def _step(chain: ConsensusChain, miner: Address, counted: int) -> list[Statement
             is_full = block.certificate is not None or not chain.rules.has_wages(stored.slot)
             income = block_income(engine, header, chain.rules.parameters.pool_rate, is_full=is_full)
             statements.append(days.add_block(header.timestamp, income))
+        if header and (collected := _collected(engine, header, miner)):
+            statements.append(days.add_hosting(header.timestamp, collected))
     return [*statements, days.set_counted_height(blocks[-1].height)] if blocks else []
 
 
@@ -63,6 +70,21 @@ def block_income(engine: Engine, header: Header, pool_rate: int, *, is_full: boo
     """
     reward = _reward(engine, header, pool_rate)
     return (reward if is_full else reward * 4 // 5) + _tips(engine, header)
+
+
+def _collected(engine: Engine, header: Header, host: Address) -> int:
+    """Return the wei that ``Hosting`` paid a host in a block, or 0 if the block is pruned already."""
+    try:
+        found = engine.logs_json([header.hash], [HOSTING], [None, None, [host.rjust(32, b"\0")]], _LOGS_MAX)
+    except HistoryRemoved:
+        return 0
+    events = (Hosting.decode_log(decode_log(log)) for log in msgspec.json.decode(found, type=list[LogJson]))
+    prices = [event["rent"] + event["use"] for event in events if event and "rent" in event]
+    if not prices:
+        return 0
+    # The fee's rate is immutable, and each payment rounds its own fee.
+    rate = view_word(engine, engine.head.hash, Settlement, "rules", b"", 1)
+    return sum(split_price(1, price, 0, rate).miner for price in prices)
 
 
 def _reward(engine: Engine, header: Header, pool_rate: int) -> int:

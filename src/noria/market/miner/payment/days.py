@@ -62,11 +62,28 @@ def prepare(connection: sqlite3.Connection) -> None:
         for opened, *row in connection.execute(f"SELECT opened, {', '.join(_COLUMNS)} FROM place").fetchall():
             connection.execute(_ADD, (opened, _sum(_of_assignment(*row))))
     connection.execute(_TRIGGER)
+    # Earlier releases cannot read a longer row of `day`.
+    connection.execute("CREATE TABLE IF NOT EXISTS hosting_day (date TEXT PRIMARY KEY, wei TEXT NOT NULL)")
+    connection.create_function("add_wei", 2, lambda one, other: str(int(one) + int(other)))
 
 
 def add_block(seconds: int, reward: int) -> Statement:
     """Count a block for the day of its timestamp."""
     return _ADD, (seconds, _sum(DaySums(blocks=1, reward=reward)))
+
+
+def add_hosting(seconds: int, wei: int) -> Statement:
+    """Count a host's income for the day of its block's timestamp."""
+    return (
+        "INSERT INTO hosting_day VALUES (date(?, 'unixepoch', 'localtime'), ?)"
+        " ON CONFLICT (date) DO UPDATE SET wei = add_wei(wei, excluded.wei)"
+    ), (seconds, str(wei))
+
+
+def read_hosting(connection: sqlite3.Connection) -> dict[date, int]:
+    """Return the wei that hosting paid on each day, after the protocol fee."""
+    rows = connection.execute("SELECT date, wei FROM hosting_day").fetchall()
+    return {date.fromisoformat(day): int(wei) for day, wei in rows}
 
 
 def set_counted_height(height: int) -> Statement:

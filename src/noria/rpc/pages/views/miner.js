@@ -35,7 +35,9 @@ async function ownMiner() {
   return { status, host };
 }
 
-const income = (day) => BigInt(day.earnedWei) - BigInt(day.lostWei) + BigInt(day.rewardWei) - BigInt(day.gasWei);
+const hosting = (day) => BigInt(day.hostingWei ?? 0);
+const income = (day) =>
+  BigInt(day.earnedWei) - BigInt(day.lostWei) + BigInt(day.rewardWei) + hosting(day) - BigInt(day.gasWei);
 
 function headline() {
   let votes = null; // What there is to say about missed votes: nothing, "missing" or "recovered".
@@ -95,6 +97,7 @@ async function earnings({ status }) {
       money("Jobs", "earnedWei"),
       money("Never paid", "lostWei"),
       money("Rewards", "rewardWei"),
+      ...(days.some(hosting) ? [money("Hosting", "hostingWei")] : []),
       money("Gas", "gasWei"),
       money("Paid for jobs", "paidWei"),
       ["Units", (day) => count(day.units), "number"],
@@ -120,6 +123,7 @@ async function earnings({ status }) {
       "Earnings by day",
       note(
         "Your share of the jobs' prices, plus the rewards of final blocks, minus gas and work that was never paid.",
+        days.some(hosting) && " Income includes hosting, before the gas for collecting it.",
         status.oracle && " The oracle's fees are not included.",
       ),
       barChart("Earnings by day", points, numbers),
