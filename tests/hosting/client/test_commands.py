@@ -15,7 +15,7 @@ from tests.client.runtime import python_runtime
 from tests.hosting.client.network import SECONDS, hosting_network
 from tests.node.networks import call, wait_for
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.soak, pytest.mark.timeout(600)]
 
 BOOK = """
 import os

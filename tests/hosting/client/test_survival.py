@@ -1,6 +1,7 @@
 """A visitor's post outlives the owner's process, each original host, an update and a rollback."""
 
 import re
+import tarfile
 
 import pytest
 
@@ -62,3 +63,8 @@ def test_a_post_survives_every_original_host(browser, tmp_path, monkeypatch, min
         tab.sees("Password")
         submit(tab, "Log in", name="ada", password="correct horse")
         tab.sees("my second post\nmy first post")
+
+        assert "POST /login 303" in owner.says("app", "logs", "notes")
+        assert "is back in your account" in owner.says("app", "close", "notes")
+    with tarfile.open(*folder.glob("notes-*.tar")) as backup:
+        assert b"my second post" in backup.extractfile("state/app/notes.db").read()
