@@ -235,7 +235,6 @@ class Etcd(ExitStack):
 def medians(rounds: int, *actions: Callable[[], float]) -> list[float]:
     """Run the actions in turn, and return the median of each one's results."""
     results = [[action() for action in actions] for _ in range(rounds)]
-    print(results, file=sys.stderr)
     return [statistics.median(column) for column in zip(*results, strict=True)]
 
 
