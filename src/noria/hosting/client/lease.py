@@ -84,8 +84,8 @@ class Lease:
             )
         if price is not None and price < asks[SEATS - 1]:
             raise LeaseError(
-                f"fewer than three hosts accept {format_amount(price)} per fuel: "
-                f"three need --price '{format_amount(asks[SEATS - 1])}'"
+                f"fewer than three hosts accept {format_amount(price, 'wei')} per fuel: "
+                f"three need --price '{format_amount(asks[SEATS - 1], 'wei')}'"
             )
         return price or max(asks[-1] if allowed else statistics.median_high(asks), asks[SEATS - 1], 1)
 
