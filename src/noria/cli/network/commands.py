@@ -47,7 +47,8 @@ app = typer.Typer(help="Run a network on this machine, or on the machines of a g
 app.add_typer(group.app)
 app.add_typer(members.app)
 app.add_typer(network_app)
-GATEWAY_PORT: Final = 8080
+GATEWAY_PORT: Final = 8088
+"""Not 8080, which `noria model serve` takes."""
 """A network in a named folder takes a free port instead, because it is seldom the only one."""
 WAIT_SECONDS: Final = 180.0
 ENCLAVES_SECONDS: Final = 900.0
