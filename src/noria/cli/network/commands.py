@@ -48,8 +48,7 @@ app.add_typer(group.app)
 app.add_typer(members.app)
 app.add_typer(network_app)
 GATEWAY_PORT: Final = 8088
-"""Not 8080, which `noria model serve` takes."""
-"""A network in a named folder takes a free port instead, because it is seldom the only one."""
+"""`noria model serve` has 8080. A network in a named folder takes a free port: it is seldom the only one."""
 WAIT_SECONDS: Final = 180.0
 ENCLAVES_SECONDS: Final = 900.0
 """The first enclave on a machine compiles Python."""
