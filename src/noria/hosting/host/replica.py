@@ -106,6 +106,7 @@ class Replica:
         self._writes: dict[Hash32, tuple[asyncio.Future[Reply], str | None]] = {}
         self._notes: dict[Address, deque[Note]] = {}
         self._lines: deque[tuple[int, bytes]] = deque(maxlen=1_000)
+        self._flushing = asyncio.Lock()
         self._whole = Roots()
         """Roots of which the store has every chunk."""
         self._staged: tuple[Roots, dict[BlobId, bytes]] | None = None
@@ -344,11 +345,17 @@ class Replica:
                 self.problem = f"this host cannot keep its files in order: {error!r}"[:300]
             self.heads = {k: v for k, v in self.heads.items() if v[1] > loop_time() - OLD_CHUNK_SECONDS}
 
+    async def log(self, after: int) -> tuple[tuple[int, int, bytes], ...]:
+        """Return a page of the log, including the requests that have just ended."""
+        await self._flush()
+        return await asyncio.to_thread(self.store.log, after)
+
     async def _flush(self) -> None:
-        records = {"fuel": b"%d" % self.meter.fuel, "versions": encode(self._versions)}
-        if self._lines or any(self.store.record(name) != value for name, value in records.items()):
-            lines = [self._lines.popleft() for _ in range(len(self._lines))]
-            await asyncio.to_thread(self.store.save, {}, records, lines)
+        async with self._flushing:
+            records = {"fuel": b"%d" % self.meter.fuel, "versions": encode(self._versions)}
+            if self._lines or any(self.store.record(name) != value for name, value in records.items()):
+                lines = [self._lines.popleft() for _ in range(len(self._lines))]
+                await asyncio.to_thread(self.store.save, {}, records, lines)
 
     async def _sweep(self) -> None:
         """Delete unused chunks, and copy the older versions that this host has missed."""

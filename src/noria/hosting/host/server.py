@@ -107,7 +107,7 @@ class HostServer:
             case wire.GetChunks(ids):
                 return wire.Chunks(await _publish(replica, ids, peer))
             case wire.GetLogs(after) if is_trusted:
-                return wire.Logs(await asyncio.to_thread(replica.store.log, after))
+                return wire.Logs(await replica.log(after))
             case wire.Offer(manifest) if is_owner and replica.is_seated:
                 return wire.Missing(tuple(await replica.content.offer(manifest)))
             case wire.Chunks(chunks) if is_owner and replica.is_seated:
