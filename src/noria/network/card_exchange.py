@@ -29,6 +29,7 @@ from noria.network.rate_limit import RateLimit
 from noria.network.topics import Topics
 from noria.network.transport import Message, Request, TransportProtocol, Verdict
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.ticks import next_tick
 from noria.primitives.types import ADDRESS_BYTES, Address
 
 FIRST: Final = Address(bytes(ADDRESS_BYTES))
@@ -136,7 +137,7 @@ class CardExchange:
             new = [peer for peer in present if peer not in asked][:ASKED_AT_ONCE]
             asked.update(new)
             await asyncio.gather(*map(self._fetch_all, new))
-            await asyncio.sleep(POLL_SECONDS)
+            await next_tick(POLL_SECONDS)
 
     async def _fetch_all(self, peer: PeerId) -> None:
         """Fetch a peer's pages for as long as each brings a new card."""

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
@@ -89,10 +90,13 @@ class PeerRecord:
 def read_address(text: str) -> SocketAddress | None:
     """Parse an address such as ``/ip4/192.0.2.1/tcp/30400``. Return `None` for any other form."""
     found = _MULTIADDRESS.fullmatch(text)
-    if found is None or int(found[2]) > 0xFFFF:
-        return None
+    return None if found is None or int(found[2]) > 0xFFFF else _socket_address(found[1], int(found[2]))
+
+
+@lru_cache(maxsize=1024)
+def _socket_address(ip: str, port: int) -> SocketAddress | None:
     try:
-        return SocketAddress(_unmapped(ip_address(found[1])), int(found[2]))
+        return SocketAddress(_unmapped(ip_address(ip)), port)
     except ValueError:
         return None
 

@@ -14,6 +14,7 @@ from noria.network.errors import TransportError
 from noria.network.peer_lists import SocketAddress
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol, Verdict
+from noria.primitives.ticks import next_tick
 from noria.primitives.types import Address
 
 POLL_SECONDS: Final = 0.5
@@ -90,7 +91,7 @@ class Announcer:
                 if has_moved:
                     await self._deliver(encode_card(card))
                     has_moved = sent < len(GAPS_SECONDS)
-            await asyncio.sleep(POLL_SECONDS)
+            await next_tick(POLL_SECONDS)
 
     async def _publish(self, addresses: tuple[SocketAddress, ...], rpc_port: int) -> ContactCard | None:
         """Sign and publish a card. Return `None` if the registry does not name this node."""

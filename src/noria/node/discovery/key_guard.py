@@ -32,6 +32,7 @@ from noria.network.transport import Request, Transport
 from noria.node.discovery.reachability import Reachability
 from noria.node.errors import KeyInUse
 from noria.primitives.addresses import checksum_address
+from noria.primitives.ticks import next_tick
 from noria.primitives.types import Address, Hash32
 
 ASKED_MAX: Final = 4
@@ -40,7 +41,8 @@ FORWARD_SECONDS: Final = 2.0
 ANSWER_SECONDS: Final = 3.0
 CHECK_SECONDS: Final = 8.0
 """Time limit for a whole check."""
-POLL_SECONDS: Final = 0.2
+POLL_SECONDS: Final = 0.5
+ALONE_POLL_SECONDS: Final = 0.2
 PAUSE_SECONDS: Final = 2.0
 RECHECK_SECONDS: Final = 60.0
 PER_PEER: Final = Budget(0.5, 6)
@@ -136,7 +138,7 @@ class KeyGuard:
         loop = asyncio.get_running_loop()
         due, was_alone = loop.time() + RECHECK_SECONDS, True
         while True:
-            await asyncio.sleep(POLL_SECONDS)
+            await next_tick(ALONE_POLL_SECONDS if was_alone else POLL_SECONDS)
             is_alone = not nodes()
             if loop.time() >= due or (was_alone and not is_alone):
                 try:

@@ -14,6 +14,7 @@ from noria.network.peer_lists import SocketAddress, read_address, socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.ticks import next_tick
 
 KNOWN_MAX: Final = 32
 FILE_BYTES_MAX: Final = 16 << 10
@@ -64,7 +65,7 @@ class KnownPeers:
     async def keep_saving(self) -> None:
         """Store new peers until cancelled."""
         while True:
-            await asyncio.sleep(SAVE_SECONDS)
+            await next_tick(SAVE_SECONDS)
             self.save()
 
     def save(self) -> None:

@@ -16,6 +16,7 @@ from noria.network.peer_lists import ADDRESSES_MAX, Scope, SocketAddress, connec
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.errors import Unreachable
+from noria.primitives.ticks import next_tick
 
 ASKED_AT_ONCE: Final = 3
 ASKED_MAX: Final = 9
@@ -104,7 +105,7 @@ class Reachability:
         loop, due = asyncio.get_running_loop(), 0.0
         silent_since = loop.time()
         while True:
-            await asyncio.sleep(POLL_SECONDS)
+            await next_tick(POLL_SECONDS)
             remote = {info.peer for info in self._nodes() if connection_scope(info) > Scope.LOOPBACK}
             if self.listening() != self._checked_with or (self._witnesses and not self._witnesses & remote):
                 due = 0.0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +10,7 @@ from noria.network.errors import TransportBusy
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
 from noria.node.discovery.reachability import Reachability
+from noria.primitives.ticks import next_tick
 
 POLL_SECONDS: Final = 0.5
 
@@ -28,4 +28,4 @@ async def relay_for_miners(transport: Transport, reachability: Reachability, tab
             with suppress(TransportBusy):
                 transport.relay_for(peers, addresses)
                 applied = peers, addresses
-        await asyncio.sleep(POLL_SECONDS)
+        await next_tick(POLL_SECONDS)

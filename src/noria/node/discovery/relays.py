@@ -17,8 +17,9 @@ from noria.network.peer_lists import socket_of, spread
 from noria.network.peers import RELAY_PROTOCOL, PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.known_peers import listen_address
+from noria.primitives.ticks import next_tick
 
-POLL_SECONDS: Final = 0.25
+POLL_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = (1.0, 60.0)
 """First and longest pause between two attempts at one relay. The pause also grows if a relay keeps granting
 and dropping reservations, because each change costs a new card."""
@@ -104,7 +105,7 @@ class RelayReservations:
                 pending = {peer: task for peer, task in pending.items() if not task.done()}
                 for relay in self._missing(set(pending)):
                     pending[relay.peer] = group.create_task(self._reserve(relay))
-                await asyncio.sleep(POLL_SECONDS)
+                await next_tick(POLL_SECONDS)
 
     def _missing(self, pending: set[PeerId]) -> list[Relay]:
         held, now = self.held(), asyncio.get_running_loop().time()

@@ -36,6 +36,7 @@ from noria.node.services.market_access import NodeAccess
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.sync.service import Sync
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.ticks import next_tick
 from noria.primitives.types import Address, Hash32
 
 POLL_SECONDS: Final = 0.5
@@ -265,7 +266,7 @@ class Discovery:
         loop = asyncio.get_running_loop()
         due = loop.time() + ALONE_SECONDS
         while True:
-            await asyncio.sleep(POLL_SECONDS)
+            await next_tick(POLL_SECONDS)
             if not self._is_alone():
                 self._isolation, due = None, loop.time() + ALONE_SECONDS
             elif loop.time() >= due and (entries := self.entries()):
@@ -278,7 +279,7 @@ class Discovery:
     async def _warn(self, problem: Callable[[], str | None], grace_seconds: float = 0.0) -> None:
         while True:
             if not problem():
-                await asyncio.sleep(POLL_SECONDS)
+                await next_tick(POLL_SECONDS)
                 continue
             await asyncio.sleep(grace_seconds)
             if line := problem():

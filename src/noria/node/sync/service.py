@@ -37,6 +37,7 @@ from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, PeerPenalties
 from noria.node.sync.ranges import ChunkFailed, RangeSync
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.ticks import next_tick
 
 STATUS_SECONDS: Final = 10.0
 """Interval between status requests to each peer."""
@@ -267,7 +268,7 @@ class Sync:
     async def _watch_forks(self) -> None:
         """Leave a peer when its rules begin to differ: its blocks would look invalid and get it banned."""
         while True:
-            await asyncio.sleep(PARTING_SECONDS)
+            await next_tick(PARTING_SECONDS)
             for peer in filter(self.forks.has_split, self.peers):
                 self._part_from(peer)
 

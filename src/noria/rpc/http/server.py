@@ -62,11 +62,8 @@ class HttpServer:
         self._server.config.load()
         self._server.lifespan = self._server.config.lifespan_class(self._server.config)
         await self._server.startup(sockets=[self._socket])
-        loop = asyncio.get_running_loop()
-        self._tasks = [
-            loop.create_task(self._server.main_loop(), name="rpc-ticks"),
-            loop.create_task(self._sweep(), name="rpc-sweep"),
-        ]
+        # uvicorn's `main_loop` would wake ten times a second, to renew default headers that are all off.
+        self._tasks = [asyncio.create_task(self._sweep(), name="rpc-sweep")]
 
     async def stop(self) -> None:
         """Stop listening, let requests in progress finish within the time limit, end all connections."""
