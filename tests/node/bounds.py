@@ -29,6 +29,7 @@ from noria.market.miner import (
 )
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
+from noria.market.miner.unit_scheduler import BURST_UNITS
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
 from noria.node import fork_watch, gossip
@@ -189,6 +190,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UnitScheduler._assignments": of(assignment_table, "ASSIGNMENTS_MAX"),
     "UnitScheduler._tasks": lambda owner, target: (owner.workers + owner._confidential.workers) * 2,
     "UnitScheduler._model_units": lambda owner, target: owner.workers * 2,
+    "UnitScheduler._extra": lambda owner, target: owner.workers * BURST_UNITS,
+    "UnitScheduler._ended": lambda owner, target: owner.running,
     "OfferedModels._found": at_most(MODELS_MAX),
     "OfferedModels._installs": at_most(1),
     "Streams._units": of(assignment, "UNRELEASED_MAX"),

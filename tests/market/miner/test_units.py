@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from noria.bindings.typed_data import result_commitment
 from noria.market.messages import INLINE_BYTES_MAX, PIECE_BYTES_MAX, BlobPart
-from noria.market.miner import request_handler, upload_store
+from noria.market.miner import request_handler, unit_scheduler, upload_store
+from noria.market.miner.assignment import Assignment
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.work.ids import ProgramId, blob_id, program_id
 from noria.work.receipts import Status
@@ -261,6 +263,45 @@ async def test_a_second_job_does_not_wait_for_the_first_ones_queue(miner: Miner,
     await first.collect(0)
     assert len(first.results) < 30
     await first.collect(0, cancel=list(range(60)))
+
+
+async def test_a_long_unit_ends_a_burst_and_loses_no_unit(
+    miner: Miner, spin: ProgramId, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unit_scheduler, "SHORT_MILLISECONDS", 60_000)
+    monkeypatch.setattr(unit_scheduler, "OUTPUT_BYTES_MAX", 1)
+    put_back = Mock(side_effect=Assignment.put_back)
+    monkeypatch.setattr(Assignment, "put_back", lambda *both: put_back(*both))
+    requester = await working(miner, spin)
+    lengths = [ENDLESS_TURNS if number == 3 else 1 for number in range(20)]
+    units = [requester.unit(number, turns(length), limit=10**12) for number, length in enumerate(lengths)]
+    assert await requester.order(*units, voucher=10**15) == []
+    # The long unit delays neither the results before it nor, with extra units in the pool, another job.
+    await requester.collect_all(3)
+    await miner.wait_until(lambda: put_back.called)
+    async with asyncio.timeout(20):
+        while (answer := await requester.collect(20)).running > 2:
+            pass
+    assert (answer.running, answer.queued) == (2, 15)
+    await requester.collect(0, cancel=[3])
+    await requester.collect_all(19)
+    assert requester.failures == {3: "cancelled"}
+    in_order = sorted(requester.results.values(), key=lambda result: result.index)
+    assert [result.number for result in in_order] == [0, 1, 2, *range(4, 20)]
+
+
+async def test_the_poll_that_reveals_a_result_brings_it(
+    miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(request_handler, "WRITE_SECONDS", 20.0)
+    monkeypatch.setattr(request_handler, "GATHER_SECONDS", 0.0)
+    requester = await working(miner, echo)
+    await requester.order(requester.unit(1, b"x", sealed=True), voucher=ENOUGH)
+    async with asyncio.timeout(20):
+        while not requester.seals:
+            await requester.collect(1_000)
+    await requester.hello()  # The next poll has news, and so does not wait for any.
+    assert [result.number for result in (await requester.collect(open=[1])).results] == [1]
 
 
 # ---------------------------------------------------------------- blobs

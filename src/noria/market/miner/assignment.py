@@ -296,6 +296,11 @@ class Assignment:
         """The native call that `begin` would start."""
         return self._queue[0].native if self._queue else None
 
+    @property
+    def next_unit(self) -> OrderedUnit:
+        """The unit that `begin` would start. Check `may_begin` first."""
+        return self._queue[0]
+
     def begin(self) -> OrderedUnit:
         """Dequeue the next unit and mark it as running. Check `may_begin` first."""
         unit = self._queue.popleft()
@@ -343,6 +348,12 @@ class Assignment:
         """Record that this miner could not run a unit."""
         if self._mark_stopped(unit):
             self._drop(unit, reason, message)
+
+    def put_back(self, unit: OrderedUnit) -> None:
+        """Undo `begin` for a unit that no worker has started, unless it was cancelled meanwhile."""
+        if self._mark_stopped(unit):
+            unit.state = UnitStage.QUEUED
+            self._queue.appendleft(unit)
 
     def _mark_stopped(self, unit: OrderedUnit) -> bool:
         if unit.state is UnitStage.RUNNING:

@@ -278,22 +278,23 @@ class AssignmentTable:
 
     # ------------------------------------------------------------ release
 
-    def release(self, assignment: Assignment) -> None:
-        """Journal the payable results and publish them once they are on disk. Drop stale outputs."""
+    def release(self, assignment: Assignment) -> asyncio.Future[None] | None:
+        """Journal the payable results and publish them once they are on disk. Drop stale outputs.
+
+        Returns the write, if there is one.
+        """
         if assignment.is_native:
             assignment.stale_outputs.clear()
         elif assignment.stale_outputs:
             stale_outputs, assignment.stale_outputs = assignment.stale_outputs, []
             self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, stale_outputs))
-        if self.problem:
-            return
-        records = assignment.release()
-        if not records:
-            return
+        if self.problem or not (records := assignment.release()):
+            return None
         assignment_id = assignment.record.id
         statements = [journal_records.insert_receipt(assignment_id, record) for record in records]
         written = self._journal.write_soon(*statements, journal_records.update_sums(assignment.record))
         written.add_done_callback(lambda done: self._on_written(assignment, records, done))
+        return written
 
     def _on_written(
         self, assignment: Assignment, records: Sequence[ReceiptRecord], done: asyncio.Future[None]

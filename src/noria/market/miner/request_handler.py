@@ -71,6 +71,8 @@ RESEND_SECONDS: Final = 2.0
 """Delay before the miner resends unacknowledged results."""
 GATHER_SECONDS: Final = 0.004
 """Time to wait for more results if responses follow each other closely."""
+WRITE_SECONDS: Final = 0.05
+"""Longest wait for the journal, so that the response includes the results that its request has released."""
 MALFORMED_PENALTY: Final = -5.0
 """Change of a peer's score for a malformed message."""
 
@@ -407,7 +409,7 @@ class WorkRequestHandler:
                 self._assignments.sweep()
         assignment.reveal(collect.open)
         self._assignments.scheduler.cancel(assignment, collect.cancel)
-        self._assignments.release(assignment)
+        written = self._assignments.release(assignment)
         self._assignments.scheduler.fill()
         if collect.approvals and await active.settler.approve(collect.approvals):
             active.wake.set()
@@ -418,7 +420,9 @@ class WorkRequestHandler:
         if not is_latest:
             return False
         loop = asyncio.get_running_loop()
-        if collect.wait_milliseconds and loop.time() - active.answered_seconds < 2 * GATHER_SECONDS:
+        if collect.wait_milliseconds and written is not None and not written.done():
+            await asyncio.wait([written], timeout=WRITE_SECONDS)
+        elif collect.wait_milliseconds and loop.time() - active.answered_seconds < 2 * GATHER_SECONDS:
             await asyncio.sleep(GATHER_SECONDS)
         active.answered_seconds = loop.time()
         assignment.note = self._note(assignment)

@@ -3,11 +3,15 @@
 The assignment with the least worker time runs next, so no job waits behind another job's queue. The pool
 holds only a few units per worker. The others stay queued, where cancelling them is free. Native calls take
 their turns among the sandbox's units, and reserve cores that the pool then leaves idle.
+
+Waking the event loop for each short unit costs a good part of the unit's own time. An assignment that has the
+miner to itself therefore runs such units in bursts, and the loop collects their results together.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
@@ -42,6 +46,14 @@ from noria.work.workers import (
 
 UNITS_PER_WORKER: Final = 2
 """Units in the pool per worker, so that the next one is ready when a unit ends."""
+BURST_UNITS: Final = 10
+"""Units in the pool per worker during a burst."""
+SHORT_MILLISECONDS: Final = 3
+"""A burst may follow a unit that took at most this long."""
+BURST_SECONDS: Final = 0.03
+"""Longest delay of a result in a burst. If no unit ends in this time, the extra units leave the pool."""
+OUTPUT_BYTES_MAX: Final = 64 << 20
+"""The sandbox's limit. The assignment's quota must have this much room for each unit of a burst."""
 JOIN_BYTES_MAX: Final = 1 << 20
 """Largest input to concatenate on the event loop. Larger inputs use a thread."""
 
@@ -73,7 +85,10 @@ class UnitScheduler:
     """
 
     def __init__(
-        self, context: MinerContext, on_unit_done: Callable[[Assignment], None], self_check: SelfCheck | None
+        self,
+        context: MinerContext,
+        on_unit_done: Callable[[Assignment], object],
+        self_check: SelfCheck | None,
     ) -> None:
         pool, workers, enclave = context.pool, context.workers, context.enclave
         self._uploads, self._on_unit_done, self._self_check = context.uploads, on_unit_done, self_check
@@ -90,6 +105,12 @@ class UnitScheduler:
         self._loop = asyncio.get_running_loop()
         self._closed = False
         self._virtual_seconds = 0.0
+        self._ended: deque[tuple[OrderedUnit, Future[Any]]] = deque()
+        self._short: Assignment | None = None
+        """The assignment of the latest unit, if that unit was short."""
+        self._extra: dict[OrderedUnit, None] = {}
+        self._burst: asyncio.TimerHandle | None = None
+        self._has_progress = False
 
     @property
     def running(self) -> int:
@@ -109,6 +130,7 @@ class UnitScheduler:
     def remove(self, assignment: Assignment) -> None:
         """Stop scheduling an assignment."""
         self._assignments.pop(assignment.record.id, None)
+        self._short = None
 
     async def close(self) -> None:
         """Stop submitting units."""
@@ -174,6 +196,7 @@ class UnitScheduler:
     def _leave_pool(self, unit: OrderedUnit) -> None:
         self._lane(unit.assignment).in_pool -= 1
         self._model_units.pop(unit, None)
+        self._extra.pop(unit, None)
 
     def _lane(self, assignment: Assignment) -> _Lane:
         if assignment.is_native:
@@ -195,6 +218,50 @@ class UnitScheduler:
 
     def fill(self) -> None:
         """Submit queued units until the pools are full."""
+        self._fill_in_turn()
+        if self._short is not None and not self._ordinary.has_room:
+            self._fill_burst(self._short)
+        if self._burst is None and self._ordinary.in_pool > self.workers * UNITS_PER_WORKER:
+            self._burst, self._has_progress = self._loop.call_later(BURST_SECONDS, self._check_burst), False
+
+    def _fill_burst(self, assignment: Assignment) -> None:
+        waiting = [each for each in self._assignments.values() if each.queued]
+        if waiting != [assignment] or self._lane(assignment) is not self._ordinary or self.model(assignment):
+            return
+        if self.native is not None and self.native.load:
+            return
+        most = min(
+            self.workers * BURST_UNITS, self._uploads.free_bytes(assignment.record.id) // OUTPUT_BYTES_MAX
+        )
+        while (
+            self._ordinary.in_pool < most and assignment.may_begin() and self._is_light(assignment.next_unit)
+        ):
+            self._extra[assignment.next_unit] = None
+            self._take_turn(assignment)
+
+    def _is_light(self, unit: OrderedUnit) -> bool:
+        """Return whether a unit is cheap to put into the pool and to take back."""
+        blobs = [part for part in unit.parts if isinstance(part, BlobPart)]
+        return (
+            unit.stream is None
+            and unit.folder is None
+            and unit.inline_bytes + sum(part.size for part in blobs) <= JOIN_BYTES_MAX
+            and all(self._uploads.cached(part.blob) is not None for part in blobs)
+        )
+
+    def _check_burst(self) -> None:
+        """Deliver the delayed results. If a long unit holds up the burst, take its extra units back."""
+        self._burst = None
+        if not (self._has_progress or self._ended):
+            self._short = None
+            excess = self._ordinary.in_pool - self.workers * UNITS_PER_WORKER
+            for unit in [*reversed(self._extra)][: max(0, excess)]:
+                if unit.future is not None and unit.future.cancel():
+                    unit.future = None
+        self._collect()
+        self.fill()
+
+    def _fill_in_turn(self) -> None:
         while not self._closed and (self._ordinary.has_room or self._confidential.has_room or self.native):
             ready = self._fitting([each for each in self._assignments.values() if self._is_ready(each)])
             startable = ready if self.native is None else self._with_cores(ready, self.native)
@@ -203,11 +270,14 @@ class UnitScheduler:
                 if self.native is not None:
                     self.native.set_waiting(bool(ready))
                 return
-            # An idle assignment does not accumulate a claim to worker time.
-            self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
-            assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
-            self._lane(assignment).in_pool += 1
-            self._begin(assignment.begin())
+            self._take_turn(assignment)
+
+    def _take_turn(self, assignment: Assignment) -> None:
+        # An idle assignment does not accumulate a claim to worker time.
+        self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
+        assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
+        self._lane(assignment).in_pool += 1
+        self._begin(assignment.begin())
 
     def cancel(
         self, assignment: Assignment, numbers: Iterable[int], reason: str = "cancelled", message: str = ""
@@ -324,8 +394,19 @@ class UnitScheduler:
 
     def _on_future_done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         """Pass a finished unit to the event loop, unless that is closed. Runs in a pool thread."""
-        with suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._done, unit, future)
+        self._ended.append((unit, future))
+        if self._burst is None or self._ordinary.in_pool - len(self._ended) <= self.workers:
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self._collect)
+
+    def _collect(self) -> None:
+        assignments: dict[Assignment, None] = {}
+        while self._ended:
+            unit, future = self._ended.popleft()
+            self._done(unit, future)
+            assignments[unit.assignment] = None
+        for assignment in assignments:
+            self._reschedule(assignment)
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
@@ -334,7 +415,10 @@ class UnitScheduler:
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
-            assignment.fail(unit, "cancelled", "")
+            if unit.future is None and unit.native is None:
+                assignment.put_back(unit)
+            else:
+                assignment.fail(unit, "cancelled", "")
         except EnclaveRefused as error:
             assignment.fail(unit, KEY_MISSING if error.reason == KEY_MISSING else "machine", str(error))
         except ChunkUnavailable as error:
@@ -353,10 +437,11 @@ class UnitScheduler:
         else:
             cores = 1 if unit.native is None else unit.native.cores
             assignment.spent_seconds += cores * finished.milliseconds / 1000 + 0.001
+            self._short = assignment if finished.milliseconds <= SHORT_MILLISECONDS else None
+            self._has_progress = True
             assignment.finish(unit, finished)
             if repeat is not None and not self._closed:
                 repeat(finished)
-        self._reschedule(assignment)
 
     def _fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
         self._leave_pool(unit)

@@ -210,6 +210,10 @@ class UploadStore:
         """Return whether more units may start: the assignment is within its quota or holds no outputs."""
         return not self.outputs.total(assignment_id) or self._bytes(assignment_id) < self.share_bytes
 
+    def free_bytes(self, assignment_id: int) -> int:
+        """Return the unused part of an assignment's quota; negative if it is exceeded."""
+        return self.share_bytes - self._bytes(assignment_id)
+
     async def _record_pin(
         self, assignment_id: int, sizes: dict[bytes, int], blob: bytes, data: bytes
     ) -> None:
