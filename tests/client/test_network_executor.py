@@ -178,6 +178,19 @@ def test_cancel_and_stop_reach_the_miners(own: World) -> None:
         assert int(made.stats().spent) == 0
 
 
+def test_calls_behind_a_backlog_run_or_are_cancelled(
+    shared: Executor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(thread, "BACKLOG_UNITS", 0)
+    assert list(shared.map(pow, range(20), [2] * 20, chunksize=1, timeout=PATIENCE)) == [
+        n * n for n in range(20)
+    ]
+    monkeypatch.setattr(thread, "GATHER_SECONDS", 10 * PATIENCE)
+    gathered = shared.submit(pow, 2, 3)
+    assert gathered.cancel()
+    assert wait([gathered], PATIENCE).not_done == set()
+
+
 def test_a_call_is_cancelled_before_any_miner_has_it(own: World) -> None:
     own.chain.block_seconds = 0.3
     with executor() as made:

@@ -83,6 +83,9 @@ CLOSE_SECONDS: Final = 60.0
 """Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 1.0
+BACKLOG_UNITS: Final = 128
+GATHER_SECONDS: Final = 0.01
+"""While more than `BACKLOG_UNITS` wait for a miner, new units reach the loop in batches of this length."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -131,6 +134,7 @@ class JobThread:
         self._waiting_parts: Counter[int] = Counter()
         self._live: dict[WorkUnit, _Submission] = {}
         self._doubts = 0
+        self._new: list[WorkUnit] = []
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
         self._none_left = threading.Condition(self._lock)
@@ -232,7 +236,13 @@ class JobThread:
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._count_waiting(sizes, 1)
             self._live[unit] = _Submission(queued, owner)
-        self._threads.loop.call_soon_threadsafe(self._add, queued)
+            self._new.append(queued)
+            is_urgent, is_first = self._waiting_units <= BACKLOG_UNITS, len(self._new) == 1
+        loop = self._threads.loop
+        if is_urgent:
+            loop.call_soon_threadsafe(self._add_new)
+        elif is_first:
+            loop.call_soon_threadsafe(loop.call_later, GATHER_SECONDS, self._add_new)
 
     def _count_waiting(self, sizes: dict[int, int], change: int) -> None:
         """Add or remove a unit, given its parts' sizes by `id`. A part that units share counts once."""
@@ -279,11 +289,18 @@ class JobThread:
             self._threads.soon(lambda: self._stop(submission.queued))
 
     def _stop(self, unit: WorkUnit) -> None:
+        self._add_new()
         if self._runner is not None:
             self._runner.stop(unit)
         elif unit in self._early:
             self._early.remove(unit)
             unit.on_error(CancelledError())
+
+    def _add_new(self) -> None:
+        with self._lock:
+            new, self._new = self._new, []
+        for unit in new:
+            self._add(unit)
 
     def _add(self, unit: WorkUnit) -> None:
         if self._running is None:
@@ -503,6 +520,7 @@ class JobThread:
                 self._end_threads()
 
     async def _shut_down(self, hurry: bool) -> None:
+        self._add_new()
         if self._runner is not None and self._running is not None:
             await self._runner.close(hurry=hurry)
             await asyncio.gather(self._running, return_exceptions=True)

@@ -22,6 +22,7 @@ from noria.market.messages import (
     ResultCommitment,
     Welcome,
 )
+from noria.market.requester.assignment.pace import ORDER_UNITS
 from noria.market.requester.assignment.state import (
     FUEL_PER_SECOND_MAX,
     PROGRAM_REUPLOADS,
@@ -377,6 +378,17 @@ def test_a_report_of_work_expires(driver: Driver) -> None:
     assert driver.assignment.is_at_work
     driver.now += WORK_SECONDS
     assert not driver.assignment.is_at_work
+
+
+def test_only_a_small_order_waits_for_more_units(driver: Driver) -> None:
+    for _ in range(8):
+        driver.add()
+    driver.send()
+    for _ in range(ORDER_UNITS - 1):
+        driver.add()
+    assert driver.assignment.order_delay()
+    driver.add()
+    assert driver.assignment.order_delay() == 0
 
 
 def test_a_longer_queue_batches_more_messages(driver: Driver) -> None:

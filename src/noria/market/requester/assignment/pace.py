@@ -15,6 +15,8 @@ BATCHING_SECONDS: Final = 0.01
 """How long messages to a busy miner are batched."""
 BATCHING_SECONDS_PER_UNIT: Final = 0.0004
 """A long queue allows longer batching: this much per unit and worker, less than a Python unit takes."""
+ORDER_UNITS: Final = 8
+"""An order with this many units waits for no more."""
 
 
 class Pace:

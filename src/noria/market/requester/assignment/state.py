@@ -20,7 +20,7 @@ from typing import Final
 from noria.market import messages
 from noria.market.messages import Allow, Collect, Collected, Failure, Order, Ordered, Result
 from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
-from noria.market.requester.assignment.pace import Pace
+from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.budget import AssignmentBudget
@@ -519,10 +519,13 @@ class AssignmentState:
             return None
         if self.folders.must_wait and not self.folders.orderable(self._to_order.values()):
             return ROOM_CHECK_SECONDS
-        backoff = self._order_at - self._clock()
-        return (
-            backoff if backoff > 0 else self._pace.batching_delay(len(self._replicas) - len(self._to_order))
-        )
+        if (backoff := self._order_at - self._clock()) > 0:
+            return backoff
+        if len(self._to_order) >= ORDER_UNITS and not any(
+            replica.state.folder for replica in self._to_order.values()
+        ):
+            return 0.0
+        return self._pace.batching_delay(len(self._replicas) - len(self._to_order))
 
     def next_replicas(self) -> list[Replica]:
         """Return the oldest queued replicas that fit in one order."""
