@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from importlib import resources
 from typing import Any, Final, Protocol, TypeVar
 
-from eth_abi.decoding import ContextFramesBytesIO
-from eth_abi.exceptions import DecodingError
-from eth_abi.registry import registry
-
 from noria.execution import system_contracts
+from noria.execution.abi import AbiError, Codec, Field, tuple_codec
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import ZERO_ADDRESS, Address, Hash32
 
 _E = TypeVar("_E")
-Field = Mapping[str, Any]
-"""A parameter in an ABI: its ``name``, its ``type``, and the ``components`` of a struct."""
 
 
 class Log(Protocol):
@@ -156,31 +151,27 @@ class Contract:
 
 
 class Layout:
-    """Fields that are encoded together, and their types for `eth_abi`."""
+    """Fields that are encoded together, and their types."""
 
     def __init__(self, fields: Sequence[Field], bits: Mapping[str, int]) -> None:
-        self.fields = fields
+        self.fields, self._bits = fields, bits
         self.types = tuple(_type(field, bits).replace("string", "bytes") for field in fields)
 
-    @cached_property
-    def encoder(self) -> Callable[[Sequence[object]], bytes]:
-        """The function that encodes a value for each field."""
-        return registry.get_tuple_encoder(*self.types)
+    def encoder(self, values: Sequence[object]) -> bytes:
+        """Encode a value for each field, or raise `AbiError`."""
+        return self._codec.encode(values)
 
     def decode(self, data: bytes) -> list[Any] | None:
         """Return the value of each field, or None if the data is malformed."""
         try:
-            values = self._decoder(ContextFramesBytesIO(data))  # type: ignore[no-untyped-call]
-        except (DecodingError, OverflowError):
+            values: list[Any] = self._codec.decode(bytes(data), 0)
+        except AbiError:
             return None
-        return list(map(_plain, self.fields, values))
+        return values
 
     @cached_property
-    def _decoder(self) -> Callable[[ContextFramesBytesIO], tuple[Any, ...]]:
-        # `eth_abi` would spend most of its time on the text form of addresses.
-        return registry.get_tuple_decoder(
-            *(each.replace("address", "uint160") for each in self.types), strict=True
-        )
+    def _codec(self) -> Codec:
+        return tuple_codec(self.fields, self._bits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,15 +202,6 @@ def _type(field: Field, bits: Mapping[str, int]) -> str:
     if "components" in field:
         return type_.replace("tuple", f"({','.join(_type(each, bits) for each in field['components'])})")
     return f"uint{bits[field['name']]}" if type_ == "uint256" and field["name"] in bits else type_
-
-
-def _plain(field: Field, value: Any, depth: int = 0) -> Any:
-    """Convert a value from `eth_abi`, which lies `depth` lists deep in its field."""
-    if not isinstance(value, tuple):
-        return value.to_bytes(20) if field["type"].startswith("address") else value
-    if depth < field["type"].count("["):
-        return [_plain(field, each, depth + 1) for each in value]
-    return {part["name"]: _plain(part, each) for part, each in zip(field["components"], value, strict=True)}
 
 
 Consensus: Final = Contract("Consensus", system_contracts.CONSENSUS)

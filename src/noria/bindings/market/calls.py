@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from eth_abi.abi import encode
-from eth_abi.grammar import parse
-
 from noria.bindings.typed_data import BatchFields
 from noria.execution.contract import JobMarket, MinerRegistry, ProgramRegistry, Settlement
 from noria.primitives.hashes import function_selector
@@ -26,6 +23,9 @@ _PARITIES: Final = {0: 0, 1: 1, 27: 0, 28: 1}
 
 def call_data(signature: str, *arguments: object) -> bytes:
     """Encode a call such as ``balanceOf(address)`` for a contract that has no `Contract`."""
+    from eth_abi.abi import encode  # Slow to import.
+    from eth_abi.grammar import parse
+
     types = signature[signature.index("(") :]
     components = () if types == "()" else parse(types).components
     return function_selector(signature) + encode([each.to_type_str() for each in components], arguments)

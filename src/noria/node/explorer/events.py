@@ -11,7 +11,8 @@ import msgspec
 from noria._core import Engine
 from noria.bindings.access_json import decode_log
 from noria.execution import system_contracts
-from noria.execution.contract import Contract, Field
+from noria.execution.abi import Field
+from noria.execution.contract import Contract
 from noria.node.explorer.reader import LOGS, IndexedLog
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data
