@@ -25,6 +25,7 @@ from noria.execution.accounts import (
     decrypt_key_file,
     dev_accounts,
     key_address,
+    load_eth_account,
     parse_private_key,
 )
 from noria.primitives.addresses import checksum_address
@@ -151,6 +152,22 @@ def test_a_full_disk_leaves_nothing_behind(keystore: Keystore, monkeypatch: pyte
 @pytest.mark.slow
 def test_geth_test_vector_opens() -> None:
     assert decrypt_key_file(json.dumps(VECTOR).encode(), "testpassword").hex() == VECTOR_KEY
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("password", [PASSWORD, "pässwörd ключ"])
+def test_key_files_are_exchanged_with_eth_account(keystore: Keystore, password: str) -> None:
+    library = load_eth_account()
+    written = json.loads(keystore.import_key(KEY, password).path.read_bytes())
+    assert library.decrypt(written, password) == KEY
+    for kdf in ("pbkdf2", "scrypt"):
+        theirs = library.encrypt(KEY, password, kdf=kdf, iterations=2)
+        assert decrypt_key_file(json.dumps(theirs).encode(), password) == KEY
+        with pytest.raises(WrongPassword):
+            decrypt_key_file(json.dumps(theirs).encode(), password + "x")
+    assert written.keys() == theirs.keys()
+    assert written["crypto"].keys() == theirs["crypto"].keys()
+    assert written["crypto"]["kdfparams"] | {"salt": ""} == theirs["crypto"]["kdfparams"] | {"salt": ""}
 
 
 def _change(*path: str, value: object) -> Callable[[dict[str, Any]], None]:

@@ -4,20 +4,25 @@ A keystore is a folder of files in the Web3 Secret Storage format, version 3, wh
 Key derivation is deliberately slow: it takes about a second.
 """
 
+import hashlib
+import hmac
 import json
 import os
 import re
+import secrets
 import sys
+import uuid
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 
 from noria._core import InvalidKey, private_key_address
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Address
@@ -177,8 +182,8 @@ class Keystore:
         if any(account.address == address for account in self.list()):
             raise DuplicateAccount(f"account {checksum_address(address)} is already in {self._directory}")
 
-        content = load_eth_account().encrypt(private_key, password, kdf="scrypt", iterations=self._scrypt_n)
-        content["address"] = address.hex()
+        crypto = msgspec.to_builtins(_encrypt(private_key, password, self._scrypt_n))
+        content = {"address": address.hex(), "crypto": crypto, "id": str(uuid.uuid4()), "version": 3}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f000Z")
         path = self._directory / f"UTC--{now}--{address.hex()}"
         self._write(path, json.dumps(content).encode())
@@ -244,7 +249,12 @@ def decrypt_key_file(data: bytes, password: str, *, name: str = "the key file") 
     """
     _check_key_file(data, name)
     try:
-        return bytes(load_eth_account().decrypt(json.loads(data), password))
+        content = json.loads(data)
+        try:
+            crypto = msgspec.convert(content["crypto"], _UsualCrypto)
+        except msgspec.ValidationError:
+            return bytes(load_eth_account().decrypt(content, password))
+        return _decrypt(crypto, password)
     except Exception as error:
         # eth_account raises a plain ValueError for a wrong password too. Only the text differs.
         if isinstance(error, ValueError) and "MAC mismatch" in str(error):
@@ -291,6 +301,62 @@ def load_eth_account() -> "type[Account]":
     finally:
         sys.setrecursionlimit(limit)
     return Account
+
+
+# ---------------------------------------------------------------- the usual key file
+
+_Hex = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z")]
+
+
+class _Scrypt(msgspec.Struct):
+    dklen: Literal[32]
+    n: int
+    r: Literal[8]
+    p: int
+    salt: _Hex
+
+
+class _Counter(msgspec.Struct):
+    iv: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+class _UsualCrypto(msgspec.Struct):
+    """What Noria and geth write. Only other key files need eth_account, which is slow to import."""
+
+    cipher: Literal["aes-128-ctr"]
+    cipherparams: _Counter
+    ciphertext: _Hex
+    kdf: Literal["scrypt"]
+    kdfparams: _Scrypt
+    mac: _Hex
+
+
+def _encrypt(private_key: bytes, password: str, n: int) -> _UsualCrypto:
+    scrypt, counter = _Scrypt(32, n, 8, 1, secrets.token_hex(16)), _Counter(secrets.token_hex(16))
+    key = _derive(scrypt, password)
+    ciphertext = _aes_ctr(key[:16], counter, private_key)
+    mac = keccak256(key[16:] + ciphertext)
+    return _UsualCrypto("aes-128-ctr", counter, ciphertext.hex(), "scrypt", scrypt, mac.hex())
+
+
+def _decrypt(crypto: _UsualCrypto, password: str) -> bytes:
+    key, ciphertext = _derive(crypto.kdfparams, password), bytes.fromhex(crypto.ciphertext)
+    if not hmac.compare_digest(keccak256(key[16:] + ciphertext).hex(), crypto.mac):
+        raise ValueError("MAC mismatch")
+    return _aes_ctr(key[:16], crypto.cipherparams, ciphertext)
+
+
+def _derive(scrypt: _Scrypt, password: str) -> bytes:
+    salt, most = bytes.fromhex(scrypt.salt), 2 * _MAX_SCRYPT_MEMORY_BYTES - 1
+    return hashlib.scrypt(
+        password.encode(), salt=salt, n=scrypt.n, r=scrypt.r, p=scrypt.p, maxmem=most, dklen=scrypt.dklen
+    )
+
+
+def _aes_ctr(key: bytes, counter: _Counter, data: bytes) -> bytes:
+    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+    return Cipher(algorithms.AES(key), modes.CTR(bytes.fromhex(counter.iv))).encryptor().update(data)
 
 
 # ---------------------------------------------------------------- untrusted key files
