@@ -27,7 +27,7 @@ from noria.client.files.errors import FileNotSent as FileNotSent
 from noria.client.files.errors import FileNotWritten as FileNotWritten
 from noria.client.futures import CallFuture as CallFuture
 from noria.client.job.programs import ProgramTooLarge as ProgramTooLarge
-from noria.client.job.setup import ProgramUnknown as ProgramUnknown
+from noria.client.job.programs import ProgramUnknown as ProgramUnknown
 from noria.client.job.warnings import BudgetExceedsCover as BudgetExceedsCover
 from noria.client.job.warnings import BudgetRunsOut as BudgetRunsOut
 from noria.client.job.warnings import CallRetried as CallRetried

@@ -9,8 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from noria import LocalExecutor
+from noria.client.job.programs import ProgramUnknown
 from noria.client.job.runtime_download import NoSource, obtain_runtime
-from noria.client.job.setup import ProgramUnknown, job_program
+from noria.client.job.setup import job_program
 from noria.work.runtimes import DownloadFailed, installed, local
 from tests.cli.command import assert_one_line_error, noria
 from tests.client.runtime import python_runtime

@@ -83,7 +83,7 @@ def test_any_values_give_a_rule_that_names_machines_or_a_named_error(values):
 
 
 def test_contradictory_options_fail_before_any_connection(monkeypatch):
-    monkeypatch.delattr("noria.client.base_executor.JobThread")
+    monkeypatch.delattr("noria.client.job.thread.JobThread")
     for value in (True, False, "rule.toml", {}):
         with pytest.raises(ValueError, match=r"must be a rule.*EnclaveRule\(miners="):
             Executor(confidential=value)

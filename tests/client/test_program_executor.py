@@ -13,8 +13,7 @@ import pytest
 from noria import ProgramExecutor
 from noria.client.base_executor import BaseExecutor, UnitsWithoutWeight
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
-from noria.client.job.programs import ProgramTooLarge, given_program
-from noria.client.job.setup import ProgramUnknown
+from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
 from noria.client.job.warnings import CallRetried, NotCovered
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers

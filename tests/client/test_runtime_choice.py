@@ -11,7 +11,7 @@ from noria import LocalExecutor
 from noria.client.base_executor import UnitsWithoutWeight
 from noria.client.calls import CALL_EACH, PreparedFunction
 from noria.client.job import thread
-from noria.client.job.setup import ProgramUnknown
+from noria.client.job.programs import ProgramUnknown
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.requester.errors import NoMachine

@@ -12,8 +12,6 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-import structlog
-
 from noria.bindings.access import (
     CallReverted,
     ChainAccess,
@@ -30,6 +28,7 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.backoff import Backoff
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
+from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.types import NOR, Address, Hash32
 
 SEND_SECONDS: Final = 180.0
@@ -51,7 +50,7 @@ MAX_FEE_WEI: Final = NOR // 100
 REPEATS_MAX: Final = 2
 """Most repetitions of a transaction with such a tip."""
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 _T = TypeVar("_T")
 
 

@@ -7,9 +7,7 @@ import warnings
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from functools import partial
-from typing import Final
-
-from rich.console import Console
+from typing import TYPE_CHECKING, Final
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.client.estimates.local import Estimate
@@ -21,7 +19,6 @@ from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobThreadSettings
-from noria.client.job.thread import JobThread
 from noria.client.job.warnings import CallRetried, ResultsCorrected, SimulatedEnclaves, warn_of_job
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.random_streams import UnrepeatableRandomNumbers
@@ -34,6 +31,9 @@ from noria.primitives.types import FUEL_MAX
 from noria.work.file_setup import with_file_setup
 from noria.work.files.source import ChunkUnavailable
 from noria.work.sealing import JobKey
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 FUEL_LIMIT_LONG: Final = FUEL_MAX
 """Highest fuel limit for calls that exceed their first limits; equals `LocalExecutor`'s default."""
@@ -80,6 +80,9 @@ class BaseExecutor:
         console: Console | None,
         files: ExecutorFiles,
     ) -> None:
+        # Half of the client's import time, which a process that creates no executor does not pay.
+        from noria.client.job.thread import JobThread
+
         if settings.rule is not None and settings.rule.simulated:
             warnings.warn(SIMULATED_NOTICE, SimulatedEnclaves, stacklevel=3)
         self.owner = os.getpid()

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import CancelledError, Future, InvalidStateError
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
-from noria.client.receipt_files import JobReceipt
 from noria.market.requester.errors import UnitRefused
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
 from noria.work.workers import Outcome
+
+if TYPE_CHECKING:
+    from noria.client.receipt_files import JobReceipt
 
 T = TypeVar("T")
 
@@ -45,6 +47,8 @@ class NetworkFuture(Future[T]):
     @property
     def receipt(self) -> JobReceipt:
         """The miners' signed receipts, which can be saved and verified without a node."""
+        from noria.client.receipt_files import JobReceipt
+
         return JobReceipt(self._name, self._known())
 
     @property

@@ -7,13 +7,13 @@ import sys
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
-
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
-from rich.progress import TimeRemainingColumn as TimeLeftColumn
+from typing import TYPE_CHECKING, Final
 
 from noria.work.workers import Loading
+
+if TYPE_CHECKING:
+    from rich.console import Console
+    from rich.progress import Progress, TaskID
 
 PATIENCE_SECONDS: Final = 0.5
 """Work that finishes within this time shows no bar."""
@@ -64,6 +64,8 @@ def is_wanted(console: Console) -> bool:
 
 def console_for(progress: bool | None) -> Console | None:
     """Return the console for the progress bar; None if no bar should be shown."""
+    from rich.console import Console
+
     console = Console(stderr=True)
     return console if progress or (progress is None and is_wanted(console)) else None
 
@@ -115,12 +117,14 @@ class ProgressBar:
             with self._lock:
                 self._thread = None
             return
+        from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
+
         bar = Progress(
             TextColumn("{task.description}"),
             BarColumn(),
             TextColumn("{task.fields[state]}"),
             TimeElapsedColumn(),
-            TimeLeftColumn(),
+            TimeRemainingColumn(),
             console=self._console,
             # Do not capture output that the user redirected to a file.
             redirect_stdout=sys.stdout.isatty(),

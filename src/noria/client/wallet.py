@@ -6,7 +6,6 @@ is unset, a generated password is stored next to the key, readable only by its o
 
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 from collections.abc import Sequence
@@ -205,6 +204,8 @@ async def _pay_from_shared(
     access: ChainAccess, key: PrivateKey, receiver: Address, amount: Wei
 ) -> TransactionResult:
     """Pay from a shared account, and try again if another machine's payment takes the nonce."""
+    import asyncio
+
     from noria.bindings.sending import TransactionDisplaced, send_transaction
 
     for _ in range(PAYMENT_ATTEMPTS):

@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final, NewType
 
-import structlog
-
 from noria.network.errors import TransportError
+from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.subscriptions import SubscriptionClosed
 
 if TYPE_CHECKING:
@@ -27,7 +26,7 @@ RELAY_PROTOCOL: Final = "/libp2p/circuit/relay/0.2.0/hop"
 CIRCUIT: Final = "/p2p-circuit"
 """Follows the relay's part of an address."""
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 def circuit_address(relay: str, peer: PeerId) -> str:

@@ -14,8 +14,6 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Protocol, Self
 
-import structlog
-
 from noria._core import (
     Network,
     NetworkError,
@@ -30,6 +28,7 @@ from noria.network.errors import Refusal, command_error
 from noria.network.outcomes import Outcomes, call_swarm
 from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.subscriptions import Subscription, Topic
 
 BATCH: Final = 256
@@ -39,7 +38,7 @@ GRACE_SECONDS: Final = 5.0
 COMMAND_SECONDS: Final = 15.0
 """Timeout for commands that do not wait for a peer."""
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 class Verdict(Enum):

@@ -7,11 +7,11 @@ import threading
 from collections.abc import Coroutine, Iterable
 from typing import Any, TypeVar
 
-import structlog
+from noria.primitives.lazy_log import LazyLogger
 
 Result = TypeVar("Result")
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 class BackgroundTasks:

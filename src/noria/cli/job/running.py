@@ -26,8 +26,8 @@ from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.paid_chain import name_chain
 from noria.client.base_executor import FUEL_LIMIT_LONG
 from noria.client.job.handle import JobHandle
+from noria.client.job.programs import ProgramUnknown
 from noria.client.job.settings import JobOptions
-from noria.client.job.setup import ProgramUnknown
 from noria.client.job.warnings import ResultsCorrected
 from noria.client.network_executor import Executor
 from noria.client.program_executor import ProgramExecutor

@@ -12,10 +12,8 @@ import traceback
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from multiprocessing.connection import Connection, wait
-from multiprocessing.process import BaseProcess
 from reprlib import Repr
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -25,6 +23,10 @@ from noria.client.estimates.value_difference import first_mismatch
 from noria.client.futures import CallFuture
 from noria.work.results.decode import RemoteError, printable
 from noria.work.workers import MachineFailure
+
+if TYPE_CHECKING:
+    from multiprocessing.connection import Connection
+    from multiprocessing.process import BaseProcess
 
 WAIT_SECONDS: Final = 60.0
 """A native call may take this long, plus `WAIT_FACTOR` times its time in the sandbox."""
@@ -178,6 +180,8 @@ def _next_answer(
 ) -> tuple[Difference | None, bool]:
     """Wait for the comparison of one call; also return whether the child can continue."""
     limit = WAIT_SECONDS + WAIT_FACTOR * call.seconds
+    from multiprocessing.connection import wait
+
     ready = wait([receiver, process.sentinel], limit)
     if receiver in ready or receiver.poll():
         with contextlib.suppress(EOFError, OSError):

@@ -5,11 +5,11 @@ from __future__ import annotations
 # Imported first so that its exit hook runs after ours: the event loop needs its threads, for example for DNS.
 import concurrent.futures.thread  # noqa: F401
 import os
+import sys
 import threading
 import weakref
 from typing import Final, Protocol
 
-from noria.client.job.thread import open_job_threads
 from noria.primitives.interpreter_exit import interruptible
 
 
@@ -32,7 +32,8 @@ def _finish_all(*, stop: bool) -> None:
         # A forked process has only a copy.
         if executor.owner == os.getpid():
             executor.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
-    for job_thread in open_job_threads():
+    # The first executor imports this module. Without one, no job is open.
+    for job_thread in getattr(sys.modules.get("noria.client.job.thread"), "open_job_threads", list)():
         job_thread.close(wait=True, cancel_queued=stop, stop_running=stop)
 
 

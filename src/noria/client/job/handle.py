@@ -6,15 +6,17 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
+from typing import TYPE_CHECKING
 
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.job.corrections import Correction, Corrections
-from noria.client.job.thread import JobThread
 from noria.client.network_futures import AnyNetworkFuture
-from noria.client.providers.rpc_access import ChainFacts
-from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import Explanation, JobView, explain
 from noria.primitives.addresses import checksum_address
+
+if TYPE_CHECKING:
+    from noria.client.job.thread import JobThread
+    from noria.client.providers.rpc_access import ChainFacts
 
 
 class JobHandle:
@@ -64,6 +66,8 @@ class JobHandle:
 
     def earlier_bans(self) -> set[str]:
         """Return the addresses of the miners that this user has banned on the job's chain."""
+        from noria.market.requester.journal import JobJournal
+
         with closing(JobJournal()) as journal:
             return set(map(checksum_address, journal.bans(self._job_thread.facts.genesis_root)))
 

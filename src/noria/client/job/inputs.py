@@ -7,14 +7,13 @@ import threading
 import weakref
 from collections.abc import Callable
 from functools import lru_cache, partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from noria.bindings.court.values import ASK_BYTES_MAX
 from noria.client.calls import PreparedFunction
 from noria.client.files.unit_files import UnitFiles
-from noria.client.job.setup import ProgramUnknown
+from noria.client.job.programs import ProgramUnknown
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
-from noria.client.job.thread import JobThread
 from noria.client.maps.chunks import Arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.returned_objects import ReturnedObjects
@@ -26,6 +25,9 @@ from noria.work.capture.buffers import BUFFER_MIN
 from noria.work.functions import STANDARD, Call
 from noria.work.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE
+
+if TYPE_CHECKING:
+    from noria.client.job.thread import JobThread
 
 SCRIPTS_MAX: Final = 4
 """Number of function parts that `of_archive` remembers."""

@@ -18,12 +18,18 @@ from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId, program_id
 from noria.work.workers import ProgramSource
 
+RUNTIME: Final = "python"
+"""The runtime of a job that names no program."""
 Program: TypeAlias = str | os.PathLike[str] | bytes
 """A module's path or bytes; or the id of a program that the chain pins, as 32 bytes or in hexadecimal."""
 
 _ID: Final = re.compile(r"0x[0-9a-fA-F]{64}")
 _ID_BYTES: Final = 32
 NAME_LENGTH: Final = 100
+
+
+class ProgramUnknown(JobError):
+    """The chain does not know the program that the job needs."""
 
 
 class ProgramTooLarge(JobError):

@@ -5,14 +5,13 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from noria.bindings.access import CallReverted, ChainAccessError
+from noria.bindings.access import CallReverted, ChainAccessError, TrailingAccess
 from noria.bindings.market.events import OPENED_TOPIC, Opened, address_topic, decode_event
 from noria.bindings.market.values import ASSIGN_WITHIN_BLOCKS, Job, JobState
 from noria.bindings.market.views import read_job, read_job_count, read_rules
 from noria.bindings.sending import TransactionReverted, TransactionSender
-from noria.client.providers.light.access import LightAccess
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.wallet import Wallet
 from noria.client.wallet_jobs import find_jobs
@@ -22,6 +21,9 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
+
+if TYPE_CHECKING:
+    from noria.client.providers.light.access import LightAccess
 
 LOG_BLOCKS: Final = 50_000
 """Blocks per log query when searching for a job whose number was not recorded."""
@@ -216,7 +218,7 @@ async def _find(access: RequesterAccess, stored: StoredJob) -> Job | None:
             return job
     last = (await access.head()).number
     sent = last - LOG_BLOCKS if stored.opening_block is None else stored.opening_block - REORGANISED_BLOCKS
-    if isinstance(access, LightAccess):
+    if isinstance(access, TrailingAccess):
         return await _scan(access, key, sent)
     topics = ([OPENED_TOPIC], None, [address_topic(stored.requester)])
     while last >= max(0, sent):

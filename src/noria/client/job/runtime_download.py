@@ -12,6 +12,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, MinerContact
 from noria.bindings.miner_list import PAGE, read_miner_addresses
+from noria.client.job.programs import RUNTIME
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.market.requester.errors import first_of, plain_text
 from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
@@ -34,7 +35,6 @@ from noria.work.runtimes import (
 )
 from noria.work.runtimes.local import MODULE_MAX, install_copy
 
-RUNTIME: Final = "python"
 SOURCES_MAX: Final = 8
 """Most miners that are asked for the runtime."""
 IDLE_SECONDS: Final = 15.0

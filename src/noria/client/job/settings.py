@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from noria.bindings.market.calls import MINERS_MAX
-from noria.client.job.programs import GivenProgram
-from noria.client.job.runtime_download import RUNTIME
+from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester.timeouts import PATIENCE_SECONDS

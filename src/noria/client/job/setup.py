@@ -10,14 +10,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
 from noria.bindings.market.views import has_wages, read_floor_price, read_program
 from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain
-from noria.client.job.programs import GivenProgram, ProgramTooLarge
-from noria.client.job.runtime_download import RUNTIME
-from noria.client.providers.light.access import LightAccess
-from noria.client.providers.light.sender import LightSender, require_timely_draw
+from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.providers.rpc_access import ChainFacts
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, NoFaucet, Wallet, faucet
@@ -58,10 +55,6 @@ NO_MINERS: Final = (
     "this work needs miners, but the node runs a development chain (`noria dev`), which has none: start a "
     "local network with `noria network up`, and send the work there"
 )
-
-
-class ProgramUnknown(JobError):
-    """The chain does not know the program that the job needs."""
 
 
 class WrongDeveloper(JobError):
@@ -107,20 +100,24 @@ class Connected:
 
     def job_contract(self, wallet: Wallet) -> JobContract:
         """Return the job contract, bound to the wallet's account."""
-        if isinstance(self.access, LightAccess):
+        if isinstance(self.access, TrailingAccess):
+            from noria.client.providers.light.sender import LightSender
+
             return JobContract(self.access, LightSender(self.access, wallet.key), self._until_draw_is_safe)
         return JobContract(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
 
     async def _until_draw_is_safe(self) -> None:
         """Refuse a job that would miss its draw. Before the fork ``wages``, wait out the end of an epoch."""
-        if await self.has_wages():
-            if isinstance(self.access, LightAccess):
-                require_timely_draw(self.access, has_wages=True)
+        is_forked = await self.has_wages()
+        if isinstance(self.access, TrailingAccess):
+            from noria.client.providers.light.sender import require_timely_draw
+
+            require_timely_draw(self.access, has_wages=is_forked)
+        if is_forked:
             return
         facts = self.access.facts
-        if isinstance(self.access, LightAccess):
+        if isinstance(self.access, TrailingAccess):
             # A light client asks for the draw only when the opening is confirmed.
-            require_timely_draw(self.access)
             slot, lag = self.access.slot, self.access.confirmation_seconds // facts.number("slot_seconds")
         else:
             try:

@@ -7,13 +7,12 @@ import ipaddress
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
 
-from noria.bindings.access import ChainAccessError
-from noria.client.providers.light.access import LightAccess
+from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.client.providers.local_network import (
     NODE_VARIABLE,
     Candidate,
@@ -24,6 +23,9 @@ from noria.client.providers.local_network import (
 from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
 
+if TYPE_CHECKING:
+    from noria.client.providers.light.access import LightAccess
+
 ADVISORY_SECONDS: Final = 3.0
 """Time limit for a request whose answer is optional."""
 FINALITY_LAG_MAX: Final = 4
@@ -31,7 +33,7 @@ FINALITY_LAG_MAX: Final = 4
 FINALITY_POLL_SECONDS: Final = 10.0
 _REPORTED_URL: Final = re.compile(r"http://(?:([0-9.]{7,15})|\[([0-9a-fA-F]*:[0-9a-fA-F:]*)\]):([0-9]{1,5})")
 
-RequesterAccess = RpcAccess | LightAccess
+RequesterAccess: TypeAlias = "RpcAccess | LightAccess"
 
 
 class _Finality(msgspec.Struct):
@@ -46,6 +48,9 @@ async def open_requester_access(node: str | None, warn: Callable[[str], None]) -
     network = find_networks(node)[0]
     if network.folder is None:
         return await open_access(node, warn)
+    # This import loads the consensus rules, which other clients do not need.
+    from noria.client.providers.light.access import LightAccess
+
     if network.group is not None:
         await _warn_of_local_network(network.group, warn)
     try:
@@ -172,7 +177,7 @@ def _is_usable(url: str, source: str) -> bool:
 
 async def finality_problem(access: RequesterAccess) -> str:
     """Return a warning if finality has stopped; empty if it continues or the node does not say."""
-    if isinstance(access, LightAccess):
+    if isinstance(access, TrailingAccess):
         observer, lag = "this machine", access.finality_lag_epochs
     else:
         try:
