@@ -1,6 +1,6 @@
 """Latency and throughput of a local market, compared with Dask, Ray and a process pool.
 
-    python -m benchmarks.market [--quick] [--record] [--only latency|peers|long]
+    python -m benchmarks.market [--quick] [--record] [--only latency|peers|long|start]
 
 The network has two miners with one worker each, so all executors use the same two cores. Dask and Ray neither
 sandbox functions nor verify results. `make bench` installs them; the benchmark skips them if they are
@@ -20,13 +20,14 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor as AnyExecutor
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.executor import trivial, work
+from benchmarks.first_result import measure_imports, measure_scripts, start_script
 from noria import Executor, LocalExecutor
 from noria.primitives.amounts import format_amount
 
@@ -34,15 +35,6 @@ WORKERS: Final = 2
 MILLISECONDS: Final = 100
 TASKS: Final = 400
 LONG_UNITS: Final = 10_000
-SCRIPT: Final = """
-from noria import Executor
-
-def double(number):
-    return 2 * number
-
-with Executor("1 NOR", node={node!r}, replicas=2) as executor:
-    print(executor.submit(double, 21).result(), flush=True)
-"""
 
 
 def run(*arguments: str) -> None:
@@ -63,24 +55,17 @@ def network(nodes: int, *options: str) -> Iterator[str]:
             run("network", "down", "--dir", folder)
 
 
-def first_result_seconds() -> tuple[float, float]:
-    """Time the first verified result, from `noria network up` and from the script's start."""
+def first_result_seconds() -> float:
+    """Time the first verified result, from `noria network up`."""
     begin = time.perf_counter()
-    with network(4) as folder:
-        up = time.perf_counter()
-        file = Path(folder).parent / "script.py"
-        file.write_text(SCRIPT.format(node=folder))
-        with subprocess.Popen([sys.executable, str(file)], stdout=subprocess.PIPE, text=True) as process:
-            assert process.stdout is not None
-            line = process.stdout.readline()
-            end = time.perf_counter()
-        assert line.strip() == "42", line
-        return end - begin, end - up
+    with network(4) as folder, ExitStack() as scripts:
+        start_script(Path(folder), "new", scripts)
+        return time.perf_counter() - begin
 
 
 def measure_latency(calls: int) -> list[tuple[str, str, str]]:
     print("network up, first result", file=sys.stderr)
-    total, script = first_result_seconds()
+    total = first_result_seconds()
     print("latency, throughput", file=sys.stderr)
     with network(WORKERS) as folder:
         with Executor("20 NOR", node=folder, replicas=2, miners=WORKERS, progress=False) as executor:
@@ -110,7 +95,6 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
             joined = 50 * calls / (time.perf_counter() - begin)
     return [
         ("`network up` (4 nodes) to the first verified result", f"{total:.1f} s", "≤ 20 s"),
-        ("script start to the first verified result", f"{script:.1f} s", ""),
         ("opening a job to its first result", f"{first:.1f} s", "≤ 5 blocks"),
         (
             "round trip of a trivial unit, 2 replicas, median",
@@ -279,10 +263,17 @@ def main() -> None:
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
-    parser.add_argument("--only", choices=("latency", "peers", "long"))
+    parser.add_argument("--only", choices=("latency", "peers", "long", "start"))
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
 
+    if arguments.only in (None, "start"):
+        imports = measure_imports(1 if arguments.quick else 10)
+        with network(4) as folder:
+            scripts = measure_scripts(Path(folder), 1 if arguments.quick else 5)
+        publish("market-start", [imports, scripts], [], record=arguments.record)
+        if arguments.only:
+            return
     share = 20 if arguments.quick else 1
     tables = []
     if arguments.only in (None, "latency"):
