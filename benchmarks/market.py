@@ -34,6 +34,9 @@ from noria.primitives.amounts import format_amount
 WORKERS: Final = 2
 MILLISECONDS: Final = 100
 TASKS: Final = 400
+ROUNDS: Final = 3
+COMPARED: Final = ("LocalExecutor", "Executor, 1 replica", "Ray")
+"""These run in every round, in alternating order. The others run once."""
 LONG_UNITS: Final = 10_000
 
 
@@ -102,7 +105,7 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
             "≤ 40 ms",
         ),
         ("trivial units per second, 1 replica", f"{rates[1]:,.0f}", "≥ 100"),
-        ("trivial units per second, 2 replicas", f"{rates[2]:,.0f}", "≥ 200"),
+        ("trivial units per second, 2 replicas", f"{rates[2]:,.0f}", "≥ 500"),
         ("`map` with automatic chunking, calls per second", f"{joined:,.0f}", ""),
     ]
 
@@ -168,7 +171,7 @@ def timed(executor: Any, turns: int, tasks: int) -> float:
     return seconds
 
 
-def measure_peers(tasks: int) -> list[tuple[str, str, str]]:
+def measure_peers(tasks: int) -> list[tuple[str, str, str, str]]:
     turns = turns_for(MILLISECONDS)
     with network(WORKERS) as folder:
         makers: dict[str, Callable[[], Any]] = {
@@ -185,15 +188,23 @@ def measure_peers(tasks: int) -> list[tuple[str, str, str]]:
             makers["Dask distributed"] = dask
         if find_spec("ray"):
             makers["Ray"] = ray_executor
-        seconds = {}
-        for name, make in makers.items():
-            print(f"{tasks} tasks: {name}", file=sys.stderr)
-            with make() as executor:
-                seconds[name] = timed(executor, turns, tasks)
-    local = seconds["LocalExecutor"]
+        rounds: dict[str, list[float]] = {name: [] for name in makers}
+        for number in range(ROUNDS):
+            names = [name for name in makers if not number or name in COMPARED]
+            for name in reversed(names) if number % 2 else names:
+                print(f"{tasks} tasks: {name}", file=sys.stderr)
+                with makers[name]() as executor:
+                    rounds[name].append(timed(executor, turns, tasks))
+    seconds = {name: statistics.median(times) for name, times in rounds.items()}
+    local, ray = seconds["LocalExecutor"], seconds.get("Ray")
     targets = {"Executor, 1 replica": "≥ 85 %", "Executor, 2 replicas": "≥ 40 %"}
     return [
-        (name, f"{value:.1f}", f"{100 * local / value:.0f} % {targets.get(name, '')}".strip())
+        (
+            name,
+            f"{value:.1f}",
+            f"{100 * local / value:.0f} % {targets.get(name, '')}".strip(),
+            f"{value / ray:.2f} ×" + " ≤ 1.5 ×" * (name == "Executor, 1 replica") if ray else "",
+        )
         for name, value in seconds.items()
     ]
 
@@ -285,7 +296,7 @@ def main() -> None:
         tables.append(
             Table(
                 f"{tasks} tasks of {MILLISECONDS} ms in the sandbox, {WORKERS} workers or miners",
-                ["", "seconds", "speed relative to LocalExecutor"],
+                ["", "seconds", "speed relative to LocalExecutor", "time relative to Ray"],
                 measure_peers(tasks),
             )
         )
