@@ -1,6 +1,6 @@
 """NumPy and scikit-learn in the sandbox and on miners, compared with native NumPy, loky and Dask.
 
-python -m benchmarks.science [--quick] [--record] [--only numpy|cpu|network]
+python -m benchmarks.science [--quick] [--record] [--only numpy|cpu|network|install] [--wheel FILE]
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import logging
 import os
+import resource
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,7 @@ import time
 import warnings
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import joblib
@@ -30,10 +32,13 @@ from benchmarks.report import publish
 from benchmarks.targets import Row, take_turns, target_table, verdict
 from noria import LocalExecutor
 from noria.client.job.warnings import CallRetried
-from noria.work.runtimes import SCIENCE, RuntimeProblem, installed
+from noria.work.runtimes import SCIENCE, RuntimeProblem, installed, pinned
+from noria.work.runtimes.download import download
 
 MINERS: Final = 4
 FOLDS: Final = 5
+EARLIER_INSTALL: Final = ("Noria at `61368727`", 274.3, 3.18)
+"""The baseline of the installation, with its CPU seconds and peak gigabytes on the recording machine."""
 KERNELS: Final = (
     # Name, operation, side of the matrix, type, repetitions, target.
     ("`A @ B`, 512², f64", "product", 512, "f8", 12, 0.8),
@@ -161,12 +166,32 @@ def measure_network(fits: int) -> list[Row]:
     ]
 
 
+def measure_install(wheel: Path | None, name: str = SCIENCE) -> list[Row]:
+    baseline, seconds, gigabytes = EARLIER_INSTALL
+    with tempfile.TemporaryDirectory() as cache:
+        wheel = wheel or download(pinned(name), Path(cache))
+        command = [sys.executable, "-m", "noria.cli.main", "runtime", "install", name, "--wheel", str(wheel)]
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        subprocess.run(command, check=True, env=os.environ | {"NORIA_CACHE": cache})
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return [
+        row("CPU time", sum(after[:2]) - sum(before[:2]), baseline, seconds, "s", 2),
+        row("peak memory", after.ru_maxrss * 1024 / 1e9, baseline, gigabytes, "GB", 2),
+    ]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer rounds and fits")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
-    parser.add_argument("--only", choices=("numpy", "cpu", "network"))
+    parser.add_argument("--only", choices=("numpy", "cpu", "network", "install"))
+    parser.add_argument("--wheel", type=Path, help="a local copy of the package, for --only install")
     options = parser.parse_args()
+    if options.only == "install":
+        rows = measure_install(options.wheel)
+        table = target_table("Installing python-science", rows)
+        publish("science-install", [table], [verdict(rows)], record=options.record)
+        return
     try:
         installed(SCIENCE)
     except RuntimeProblem as problem:
