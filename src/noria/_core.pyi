@@ -843,6 +843,8 @@ class Sandbox:
         A module that names blobs needs the folder ``blobs`` instead of ``files``. Each blob's file name is its id
         in hexadecimal. May then raise `BlobMissing`.
         """
+    def load_file(self, path: str | PathLike[str]) -> Program:
+        """Like `load`, but the module's bytes occupy no memory during the compilation. May raise `OSError`."""
     def load_cached(self, program_id: bytes, files: Mapping[str, bytes] | None = None) -> Program | None:
         """Return the program with this ID if it is already compiled and has no blobs."""
     def progress(self) -> tuple[str, int, int]:
@@ -913,6 +915,9 @@ def take_snapshot(
     constants: Sequence[tuple[str, int, int, Sequence[int]]] = (),
     data: Sequence[tuple[int, bytes, bytes]] = (),
     hosted: Sequence[tuple[str, str, int]] = (),
+    *,
+    called: bytes | None = None,
+    record: bool = False,
 ) -> bytes:
     """Run a reactor module and return a command module that resumes from its state.
 
@@ -943,6 +948,10 @@ def take_snapshot(
         Memory patches (address, old, new), applied before the reactor starts.
     hosted
         Matrix kernels that call the host: (function name, ``gemm_f64`` or ``gemm_f32``, smallest m·n·k).
+    called
+        The record of an earlier run. Only its functions are compiled, and a call to another one fails the turn.
+    record
+        Return that record instead of the snapshot: for each function index, 1 if it was called and otherwise 0.
 
     Raises
     ------

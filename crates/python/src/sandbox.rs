@@ -219,6 +219,10 @@ impl Sandbox {
         py.detach(|| self.0.load(&module, files)).map(Program).map_err(errors::load)
     }
 
+    fn load_file(&self, py: Python<'_>, path: PathBuf) -> PyResult<Program> {
+        py.detach(|| self.0.load_cow(std::fs::read(path)?.into(), Arc::default()).map(Program).map_err(errors::load))
+    }
+
     #[pyo3(signature = (program_id, files = None))]
     fn load_cached(
         &self,
@@ -290,7 +294,7 @@ type Ranges = Vec<(u32, u32)>;
 #[pyfunction]
 #[pyo3(signature = (
     module, files, turns, entry, cut = Vec::new(), constructors = None, words = Vec::new(), padded = Vec::new(),
-    constants = Vec::new(), data = Vec::new(), hosted = Vec::new(),
+    constants = Vec::new(), data = Vec::new(), hosted = Vec::new(), *, called = None, record = false,
 ))]
 #[expect(clippy::too_many_arguments, reason = "keyword arguments of a Python function")]
 fn take_snapshot<'py>(
@@ -306,6 +310,8 @@ fn take_snapshot<'py>(
     constants: Vec<(String, i32, i32, Vec<usize>)>,
     data: Vec<(u32, Vec<u8>, Vec<u8>)>,
     hosted: Vec<(String, String, u32)>,
+    called: Option<PyBackedBytes>,
+    record: bool,
 ) -> PyResult<Bound<'py, PyBytes>> {
     let files = file_system(Some(files))?;
     let turns: Vec<&str> = turns.iter().map(String::as_str).collect();
@@ -329,8 +335,10 @@ fn take_snapshot<'py>(
         files,
         turns: &turns,
         entry,
+        called: called.as_deref(),
     };
-    let taken = py.detach(|| snapshot::take(&module, &recipe)).map_err(errors::snapshot)?;
+    let run = if record { snapshot::record } else { snapshot::take };
+    let taken = py.detach(|| run(&module, &recipe)).map_err(errors::snapshot)?;
     Ok(convert::bytes(py, taken))
 }
 

@@ -1,5 +1,6 @@
 //! Loads and runs programs. Each module is validated, instrumented and compiled once per machine.
 
+use std::borrow::Cow;
 use std::hint::black_box;
 use std::io::Read;
 use std::path::Path;
@@ -119,11 +120,19 @@ impl Sandbox {
     /// # Errors
     /// [`LoadError`] if the module is outside the profile, names blobs or cannot run on this engine, or the cache fails.
     pub fn load(&self, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
-        if !attachments(module)?.is_empty() {
+        self.load_cow(module.into(), files)
+    }
+
+    /// Like [`load`](Self::load), but frees an owned module before the compiler starts.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub fn load_cow(&self, module: Cow<'_, [u8]>, files: Arc<Files>) -> Result<Program, LoadError> {
+        if !attachments(&module)?.is_empty() {
             let reason = "the program needs a model, which cannot be uploaded with it; use `noria serve-model`";
             return Err(MachineError::Blob(reason.into()).into());
         }
-        let id = program_id(module);
+        let id = program_id(&module);
         self.load_as(id, &self.key(&id), module, files)
     }
 
@@ -139,16 +148,22 @@ impl Sandbox {
         let files = attachments::open(&id, &blobs, folder)?;
         // `load_cached` must not find this code: without its blobs, it would give other results.
         let key = B256::new(blake3::derive_key("noria/compiled-with-blobs/1", &self.key(&id).0));
-        self.load_as(id, &key, module, Arc::new(files))
+        self.load_as(id, &key, module.into(), Arc::new(files))
     }
 
-    fn load_as(&self, id: B256, key: &B256, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
+    fn load_as(&self, id: B256, key: &B256, module: Cow<'_, [u8]>, files: Arc<Files>) -> Result<Program, LoadError> {
         let loaded = self.load_unfinished(id, key, module, files);
         self.progress.enter(Stage::Idle);
         loaded
     }
 
-    fn load_unfinished(&self, id: B256, key: &B256, module: &[u8], files: Arc<Files>) -> Result<Program, LoadError> {
+    fn load_unfinished(
+        &self,
+        id: B256,
+        key: &B256,
+        module: Cow<'_, [u8]>,
+        files: Arc<Files>,
+    ) -> Result<Program, LoadError> {
         self.progress.expect(0);
         self.progress.enter(Stage::Loading);
         let waiting = || self.progress.enter(Stage::Waiting);
@@ -175,7 +190,7 @@ impl Sandbox {
             let what = "programs with a model in an enclave".into();
             return Err(CompileError::Unsupported { engine: self.kind, what }.into());
         }
-        let entry = self.cache.get_or_build(&self.key(&program_id(module)), || (), || self.build(module));
+        let entry = self.cache.get_or_build(&self.key(&program_id(module)), || (), || self.build(module.into()));
         self.progress.enter(Stage::Idle);
         let (entry, mut code) = (entry?, Vec::new());
         let read = entry.file.take(entry.length).read_to_end(&mut code);
@@ -194,16 +209,16 @@ impl Sandbox {
     }
 
     /// Compiles a module. Returns an empty vector if the module is too large to instantiate.
-    fn build(&self, module: &[u8]) -> Result<Vec<u8>, LoadError> {
+    fn build(&self, module: Cow<'_, [u8]>) -> Result<Vec<u8>, LoadError> {
         // The compiler folds constants with this processor, and the cache would keep wrong ones.
         float_mode::check().map_err(MachineError::FloatMode)?;
         self.progress.enter(Stage::Instrumenting);
         let options = self.engine.options();
-        let mut instrumented = instrument_with(module, options)?;
+        let mut instrumented = instrument_with(&module, options)?;
         // On processors without fused multiply-add, wasmtime implements the relaxed instruction with a library call and
         // does not canonicalise its result. The injected rule does.
         if instrumented.info.relaxed_simd && options.nan == NanRule::Engine {
-            instrumented = instrument_with(module, Options { nan: NanRule::Injected, ..options })?;
+            instrumented = instrument_with(&module, Options { nan: NanRule::Injected, ..options })?;
         }
         check_imports(&instrumented.info)?;
         if instrumented.info.relaxed_simd {
@@ -213,6 +228,8 @@ impl Sandbox {
             return Ok(Vec::new());
         }
         self.engine.supports(&instrumented.info)?;
+        drop(module);
+        release_free_memory();
         self.progress.enter(Stage::Compiling);
         let code = self.engine.compile(&instrumented.bytes, &instrumented.info, &self.progress)?;
         self.progress.enter(Stage::Loading);
@@ -225,6 +242,15 @@ impl Sandbox {
         hasher.update(b"noria/compiled/1").update(&id.0).update(&INSTRUMENTER_VERSION.to_be_bytes());
         hasher.update(env!("CARGO_PKG_VERSION").as_bytes()).update(&[0]).update(self.engine.fingerprint().as_bytes());
         B256::new(*hasher.finalize().as_bytes())
+    }
+}
+
+/// Returns freed memory to the system. glibc would keep it in arenas that the compiler's threads do not use.
+fn release_free_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: the function has no preconditions.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }
 

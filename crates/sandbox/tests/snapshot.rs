@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use noria_sandbox::snapshot::{Constant, Data, Hosted, Recipe, SnapshotError, Word, take};
+use noria_sandbox::snapshot::{Constant, Data, Hosted, Recipe, SnapshotError, Word, record, take};
 use noria_sandbox::wasi::Files;
 use noria_sandbox::{EngineKind, Sandbox, Status};
 
@@ -78,6 +78,7 @@ fn recipe<'a>(turns: &'a [&'a str], entry: &'a str) -> Recipe<'a> {
         files: Arc::new(files),
         turns,
         entry,
+        called: None,
     }
 }
 
@@ -107,6 +108,29 @@ fn a_snapshot_goes_on_where_the_module_was_on_every_engine() {
 fn a_snapshot_has_the_same_bytes_each_time() {
     let take = || take(&module(REACTOR), &recipe(&["0123456789"], "write")).expect("a snapshot");
     assert_eq!(take(), take());
+}
+
+#[test]
+fn a_record_of_calls_leaves_the_snapshot_unchanged() {
+    // Only the entry calls the last function.
+    let text = REACTOR
+        .replace("(i32.store (i32.const 40) (memory.size))", "(i32.store (i32.const 40) (call $late))")
+        .replace("(i32.const 0)))\n", "(i32.const 0))\n(func $late (result i32) memory.size))");
+    let with = |called| take(&module(&text), &Recipe { called, ..recipe(&["0123456789"], "write") });
+    let called = record(&module(&text), &recipe(&["0123456789"], "write")).expect("a record");
+    assert_eq!(called, [0, 0, 0, 0, 1, 0, 0, 1, 1, 1, 1]);
+    assert_eq!(with(Some(&called)).expect("a snapshot"), with(None).expect("a snapshot"));
+}
+
+#[test]
+fn a_call_that_the_record_lacks_fails_the_turn() {
+    // One function is called directly, and the other through the table.
+    for missing in [CONSTRUCTORS, UNWANTED.end] {
+        let mut called = [1; 11];
+        called[missing as usize] = 0;
+        let error = take(&module(REACTOR), &Recipe { called: Some(&called), ..recipe(&[], "write") });
+        assert!(matches!(error, Err(SnapshotError::Turn { turn: 0, .. })), "{error:?}");
+    }
 }
 
 #[test]

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wasm_encoder::reencode::{self, Reencode, utils};
 use wasm_encoder::{
-    BlockType, CodeSection, EntityType, ExportKind, ExportSection, Function, FunctionSection, Instruction, Module,
-    TypeSection,
+    BlockType, CodeSection, EntityType, ExportKind, ExportSection, Function, FunctionSection, Instruction, MemArg,
+    MemorySection, MemoryType, Module, TypeSection,
 };
 use wasmparser::{FunctionBody, Operator, Parser, Payload, TypeRef, ValType};
 
 use super::patch::{self, Patch};
-use super::{Recipe, SnapshotError, global_export};
+use super::{CALLED_EXPORT, PAGE, Recipe, SnapshotError, global_export};
 use crate::profile::features;
 use crate::wasi::Function as HostFunction;
 use crate::wasi::functions::NORIA;
@@ -21,14 +21,25 @@ type Encoded<T> = Result<T, reencode::Error<SnapshotError>>;
 /// Index of the global that compilers use as the stack pointer.
 const STACK_POINTER: u32 = 0;
 
+/// What the module is for. All variants have the same globals and table positions, so their states are equal.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// It becomes the snapshot.
+    Snapshot,
+    /// It only runs the turns, so it keeps only the marked functions. A call to another one traps.
+    Run(&'a [u8]),
+    /// Each function marks its byte in a second memory when it is called.
+    Record,
+}
+
 /// The module without the functions that the recipe cuts, with its mutable globals exported.
-pub(super) fn cut(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
-    let survey = survey(module, recipe)?;
+pub(super) fn cut(module: &[u8], recipe: &Recipe<'_>, purpose: Purpose<'_>) -> Result<Vec<u8>, SnapshotError> {
+    let survey = survey(module, recipe, purpose)?;
     if !recipe.padded.is_empty() && !survey.globals.contains(&STACK_POINTER) {
         return Err(SnapshotError::Unfit("its first global is not a stack pointer".into()));
     }
     let patches = patch::resolve(module, recipe)?;
-    let mut cutter = Cutter { next_body: survey.imports.len() as u32, survey, recipe, patches, types: 0 };
+    let mut cutter = Cutter { next_body: survey.imports.len() as u32, survey, recipe, purpose, patches, types: 0 };
     let mut out = Module::new();
     cutter.parse_core_module(&mut out, Parser::new(0), module)?;
     Ok(out.finish())
@@ -46,8 +57,9 @@ struct Survey {
     globals: Vec<u32>,
 }
 
-fn survey(module: &[u8], recipe: &Recipe<'_>) -> Result<Survey, SnapshotError> {
-    let is_cut = |index: u32| recipe.cut.iter().any(|range| range.contains(&index));
+fn survey(module: &[u8], recipe: &Recipe<'_>, purpose: Purpose<'_>) -> Result<Survey, SnapshotError> {
+    let is_unused = |index: u32| matches!(purpose, Purpose::Run(called) if called.get(index as usize) != Some(&1));
+    let is_cut = |index: u32| recipe.cuts(index) || is_unused(index);
     let mut known = Vec::new();
     let mut globals = Vec::new();
     let mut used = BTreeSet::new();
@@ -86,7 +98,7 @@ fn survey(module: &[u8], recipe: &Recipe<'_>) -> Result<Survey, SnapshotError> {
                     continue;
                 }
                 for needed in needs(&body)? {
-                    if !is_cut(needed) {
+                    if !recipe.cuts(needed) {
                         used.insert(needed);
                     } else if recipe.constructors != Some(index) {
                         return Err(SnapshotError::Needed { user: index, needed });
@@ -146,6 +158,7 @@ fn needs(body: &FunctionBody<'_>) -> Result<BTreeSet<u32>, SnapshotError> {
 struct Cutter<'a> {
     survey: Survey,
     recipe: &'a Recipe<'a>,
+    purpose: Purpose<'a>,
     patches: BTreeMap<u32, Patch<'a>>,
     next_body: u32,
     types: u32,
@@ -197,6 +210,47 @@ impl Reencode for Cutter<'_> {
         let new_index = self.survey.new_indices.get(index as usize).copied();
         let new_index = new_index.ok_or_else(|| SnapshotError::Invalid(format!("there is no function {index}")));
         Ok(new_index.map_err(reencode::Error::UserError)?.unwrap_or(self.survey.trap))
+    }
+
+    fn instruction<'a>(&mut self, operator: Operator<'a>) -> Encoded<Instruction<'a>> {
+        match operator {
+            // The stub has another type than the removed function.
+            Operator::Call { function_index } if self.function_index(function_index)? == self.survey.trap => {
+                Ok(Instruction::Unreachable)
+            }
+            operator => utils::instruction(self, operator),
+        }
+    }
+
+    fn new_function_with_parsed_locals(&mut self, body: &FunctionBody<'_>) -> Encoded<Function> {
+        let mut function = utils::new_function_with_parsed_locals(self, body)?;
+        if matches!(self.purpose, Purpose::Record) {
+            let mark = MemArg { offset: u64::from(self.next_body - 1), align: 0, memory_index: 1 };
+            function.instructions().i32_const(0).i32_const(1).i32_store8(mark);
+        }
+        Ok(function)
+    }
+
+    fn parse_memory_section(
+        &mut self,
+        memories: &mut MemorySection,
+        section: wasmparser::MemorySectionReader<'_>,
+    ) -> Encoded<()> {
+        if section.count() != 1 {
+            return Err(reencode::Error::UserError(SnapshotError::Unfit("it must have one memory".into())));
+        }
+        utils::parse_memory_section(self, memories, section)?;
+        if matches!(self.purpose, Purpose::Record) {
+            let minimum = self.survey.new_indices.len().div_ceil(PAGE) as u64;
+            memories.memory(MemoryType {
+                minimum,
+                maximum: None,
+                memory64: false,
+                shared: false,
+                page_size_log2: None,
+            });
+        }
+        Ok(())
     }
 
     fn parse_type_section(
@@ -260,6 +314,9 @@ impl Reencode for Cutter<'_> {
         for global in &self.survey.globals {
             exports.export(&global_export(*global), ExportKind::Global, *global);
         }
+        if matches!(self.purpose, Purpose::Record) {
+            exports.export(CALLED_EXPORT, ExportKind::Memory, 1);
+        }
         Ok(())
     }
 
@@ -298,8 +355,7 @@ impl Reencode for Cutter<'_> {
         }
         for operator in operators {
             // Constructors have no parameters or results. If one does, the module fails validation later.
-            let gone = matches!(operator, Operator::Call { function_index }
-                if self.survey.new_indices.get(function_index as usize) == Some(&None));
+            let gone = matches!(operator, Operator::Call { function_index } if self.recipe.cuts(function_index));
             if !gone {
                 function.instruction(&self.instruction(operator)?);
             }

@@ -13,7 +13,8 @@
 //! The snapshot has the memory and globals from after the last turn. Its `_start` export runs one more script and exits
 //! with that script's status. The reactor sees the same host as a unit, so every machine produces the same bytes.
 //!
-//! A recipe can first [cut](Recipe::cut) unneeded functions, which speeds up the compilation of a large module.
+//! A recipe can first [cut](Recipe::cut) unneeded functions, which speeds up the compilation of a large module. With a
+//! [`record`] of the functions that the turns call, [`take`] compiles only those.
 
 mod cut;
 mod patch;
@@ -29,6 +30,7 @@ use crate::engine::MachineError;
 use crate::float_mode;
 use crate::wasi::Files;
 
+use cut::Purpose;
 pub use patch::{Constant, Hosted};
 
 /// Instructions for taking a snapshot.
@@ -55,6 +57,15 @@ pub struct Recipe<'a> {
     pub turns: &'a [&'a str],
     /// The script that `_start` runs.
     pub entry: &'a str,
+    /// The result of [`record`] for this recipe. It does not affect the snapshot, but a turn traps if it calls a
+    /// function that the record lacks.
+    pub called: Option<&'a [u8]>,
+}
+
+impl Recipe<'_> {
+    fn cuts(&self, function: u32) -> bool {
+        self.cut.iter().any(|range| range.contains(&function))
+    }
 }
 
 /// A patch to one 32-bit word of a reactor's memory.
@@ -132,10 +143,27 @@ impl From<reencode::Error<SnapshotError>> for SnapshotError {
 /// [`SnapshotError`] if the module is not a suitable reactor, the recipe does not match it, or a turn fails.
 pub fn take(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
     float_mode::check().map_err(MachineError::FloatMode)?;
-    let reactor = cut::cut(module, recipe)?;
-    let state = run::run(&reactor, recipe)?;
+    let reactor = cut::cut(module, recipe, Purpose::Snapshot)?;
+    let part = recipe.called.map(|called| cut::cut(module, recipe, Purpose::Run(called))).transpose()?;
+    let state = run::run(part.as_ref().unwrap_or(&reactor), recipe)?;
     write::write(&reactor, &state)
 }
+
+/// Runs the reactor according to the recipe. Returns a byte for each function up to the last one called, by index in
+/// the original module: 1 if the function has a body and was called, and otherwise 0.
+///
+/// # Errors
+/// As [`take`].
+pub fn record(module: &[u8], recipe: &Recipe<'_>) -> Result<Vec<u8>, SnapshotError> {
+    float_mode::check().map_err(MachineError::FloatMode)?;
+    let mut called = run::run(&cut::cut(module, recipe, Purpose::Record)?, recipe)?.called;
+    called.truncate(called.iter().rposition(|mark| *mark != 0).map_or(0, |last| last + 1));
+    Ok(called)
+}
+
+/// The export name of the second memory, in which functions record their calls.
+const CALLED_EXPORT: &str = "noria-called";
+const PAGE: usize = 65_536;
 
 /// The export name of a mutable global.
 fn global_export(index: u32) -> String {

@@ -57,9 +57,7 @@ pub(super) fn resolve<'a>(module: &[u8], recipe: &Recipe<'a>) -> Result<BTreeMap
             return Err(SnapshotError::Unfit(format!("it has {} functions named {name}, not one", found.len())));
         };
         let index = function.index;
-        if recipe.cut.iter().any(|range| range.contains(&index))
-            || recipe.padded.iter().any(|(padded, _)| *padded == index)
-        {
+        if recipe.cuts(index) || recipe.padded.iter().any(|(padded, _)| *padded == index) {
             return Err(SnapshotError::Unfit(format!("the recipe patches {name}, but also cuts or pads it")));
         }
         Ok(function)

@@ -6,7 +6,7 @@ use std::thread;
 use noria_crypto::B256;
 use wasmtime::{Caller, Engine, Error, Linker, Memory, Module, Store, TypedFunc, Val};
 
-use super::{Data, Recipe, SnapshotError, Word, global_export};
+use super::{CALLED_EXPORT, Data, Recipe, SnapshotError, Word, global_export};
 use crate::engine::{MachineError, THREAD_STACK, define_imports, snapshot_settings};
 use crate::wasi::functions::host_functions;
 use crate::wasi::{Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter, Stop};
@@ -18,6 +18,8 @@ pub(super) struct Image {
     pub(super) globals: Vec<(u32, Val)>,
     /// Pointer and length of the script that `_start` runs.
     pub(super) entry: (i32, i32),
+    /// The marks of the called functions, if the reactor records them.
+    pub(super) called: Vec<u8>,
 }
 
 struct State {
@@ -34,7 +36,8 @@ struct State {
 struct Stopped;
 
 pub(super) fn run(reactor: &[u8], recipe: &Recipe<'_>) -> Result<Image, SnapshotError> {
-    let engine = snapshot_settings().and_then(|settings| Engine::new(&settings)).map_err(machine)?;
+    let engine =
+        snapshot_settings().and_then(|mut settings| Engine::new(settings.wasm_multi_memory(true))).map_err(machine)?;
     let module = Module::new(&engine, reactor).map_err(|error| SnapshotError::Invalid(format!("{error:#}")))?;
     // Guest code needs a larger stack than the caller's thread has.
     thread::scope(|scope| {
@@ -95,7 +98,8 @@ fn run_here(engine: &Engine, module: &Module, recipe: &Recipe<'_>) -> Result<Ima
         let global = global.ok_or_else(|| SnapshotError::Unfit(format!("{} is not a global", export.name())))?;
         globals.push((index, global.get(&mut store)));
     }
-    Ok(Image { memory: memory.data(&store).to_vec(), globals, entry })
+    let called = instance.get_memory(&mut store, CALLED_EXPORT).map(|marks| marks.data(&store).to_vec());
+    Ok(Image { memory: memory.data(&store).to_vec(), globals, entry, called: called.unwrap_or_default() })
 }
 
 fn global_export_prefix() -> String {

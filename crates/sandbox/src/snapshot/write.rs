@@ -7,15 +7,14 @@ use wasm_encoder::{
 };
 use wasmparser::{Parser, Payload};
 
-use super::SnapshotError;
 use super::run::Image;
+use super::{PAGE, SnapshotError};
 use wasmtime::Val;
 
 type Encoded<T> = Result<T, reencode::Error<SnapshotError>>;
 
 /// The shortest run of zero bytes that splits a data segment.
 const GAP: usize = 256;
-const PAGE: usize = 65_536;
 
 pub(super) fn write(reactor: &[u8], image: &Image) -> Result<Vec<u8>, SnapshotError> {
     let mut writer = Writer { image, types: 0, functions: 0, turn: None, exit: None, has_data: false };

@@ -30,11 +30,3 @@ def require_memory(pin: RuntimePin) -> None:
             f"building {pin.name} needs {pin.memory_bytes / 1e9:g} GB of memory, but this machine has "
             f"{total / 1e9:.1f} GB; use a larger machine or raise the container's limit"
         )
-
-
-def release_free_memory() -> None:
-    """Return freed memory to the system. glibc would keep a gigabyte after the snapshot of python-science."""
-    import ctypes
-
-    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
-        trim(ctypes.c_size_t(0))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import zipfile
+import zlib
 from pathlib import Path
 from typing import Final
 
 from noria._core import InvalidProgram, take_snapshot
 from noria.primitives.disk.files import sha256_of
-from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_sources
+from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, guest_sources
 from noria.work.runtimes.errors import SnapshotDiffers, WrongPackage
 
 START: Final = "import sys\nsys.path.insert(0, '/noria')\nimport noria_guest.start\nnoria_guest.start.start()"
@@ -32,8 +33,20 @@ MEMBER_MAX: Final = 256 << 20
 """Maximum size of a file in the wheel, in bytes."""
 
 
-def build(pin: RuntimePin, wheel: Path) -> bytes:
+def calls_path(pin: RuntimePin) -> Path:
+    """Return the file that records which functions run before the snapshot."""
+    return Path(__file__).with_name(f"{pin.name}.calls")
+
+
+def recorded_calls(pin: RuntimePin) -> bytes | None:
+    """Return the record of called functions, or None if the guest sources have changed since it was made."""
+    return zlib.decompress(calls_path(pin).read_bytes()) if guest_hash(pin.name) == pin.guest else None
+
+
+def build(pin: RuntimePin, wheel: Path, called: bytes | None = None, *, record: bool = False) -> bytes:
     """Return the snapshot built from `wheel`. The caller checks its program id.
+
+    With `record`, return the record of called functions instead. As `called`, it limits the compilation to them.
 
     Raises
     ------
@@ -55,10 +68,12 @@ def build(pin: RuntimePin, wheel: Path) -> bytes:
             library = member(opened, pin.library, pin.library_sha256)
     except zipfile.BadZipFile as error:
         raise WrongPackage(f"{wheel.name} is not a wheel: {error}") from error
-    return snapshot(pin, module, library)
+    return snapshot(pin, module, library, called, record=record)
 
 
-def snapshot(pin: RuntimePin, module: bytes, library: bytes) -> bytes:
+def snapshot(
+    pin: RuntimePin, module: bytes, library: bytes, called: bytes | None = None, *, record: bool = False
+) -> bytes:
     """Initialise the interpreter and snapshot it at the point where units start."""
     files = {pin.library_path: library}
     files |= {f"noria/noria_guest/{name}": text for name, text in guest_sources("guest").items()}
@@ -70,7 +85,7 @@ def snapshot(pin: RuntimePin, module: bytes, library: bytes) -> bytes:
         start, entry = SCIENCE_START.format(preload=pin.preload), SCIENCE_ENTRY
     changes = (pin.cut, pin.constructors, pin.words, pin.padded, pin.constants, pin.data, pin.hosted)
     try:
-        return take_snapshot(module, files, [start], entry, *changes)
+        return take_snapshot(module, files, [start], entry, *changes, called=called, record=record)
     except InvalidProgram as error:
         raise SnapshotDiffers(f"the snapshot of {pin.name} cannot be taken: {error.args[-1]}") from error
 
