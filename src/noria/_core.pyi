@@ -790,6 +790,11 @@ class Program:
         exceptions. The output then includes the changed files. A wrong chunk is a `MachineFailure`. An invalid
         manifest is a `ValueError`, and so is a folder with ``job_key`` or ``on_output``.
         """
+    def clean_up(self) -> None:
+        """Restore the pages of the last unit and prepare the next instance, while nobody waits for an answer.
+
+        From the first call on, a unit returns before that work. If the caller omits a call, the next unit does it.
+        """
     @property
     def image_bytes(self) -> int:
         """The memory that an image occupies; 0 for another program."""

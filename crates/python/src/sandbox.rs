@@ -84,6 +84,10 @@ impl Program {
         Ok(Outcome::new(py, outcome))
     }
 
+    fn clean_up(&self, py: Python<'_>) {
+        py.detach(|| self.0.clean_up());
+    }
+
     #[getter]
     fn image_bytes(&self) -> usize {
         self.0.image_bytes()

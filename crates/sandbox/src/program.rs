@@ -361,6 +361,15 @@ impl Program {
         Ok((outcome, image))
     }
 
+    /// Restores the pages of the last unit and prepares the next instance, while nobody waits for an answer.
+    ///
+    /// From the first call on, a unit returns before that work. If the caller omits a call, the next unit does it.
+    pub fn clean_up(&self) {
+        if let Some(compiled) = &self.compiled {
+            compiled.clean_up(&self.files);
+        }
+    }
+
     /// The memory that an image occupies, or 0 for another program.
     #[must_use]
     pub fn image_bytes(&self) -> usize {

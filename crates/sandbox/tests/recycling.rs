@@ -171,6 +171,39 @@ fn later_units_need_almost_no_page_faults() {
 }
 
 #[test]
+fn a_late_omitted_or_repeated_clean_up_leaves_no_trace() {
+    alone(|| {
+        let [program, other] = ["abc", "xyz"].map(|data| load(&module(PAGES, data, ""), EngineKind::Wasmtime));
+        let (unused, other_unused) = (show(&program), show(&other));
+        program.clean_up();
+        for action in [Action::Return, Action::Trap, Action::Spin, Action::Throw, Action::Grow] {
+            for calls in [1, 0, 2] {
+                run(&program, action, 4093, false);
+                (0..calls).for_each(|_| program.clean_up());
+                assert!(show(&program) == unused, "{action:?} with {calls} calls");
+            }
+            run(&program, action, 4093, true);
+            other.clean_up();
+            assert!(show(&other) == other_unused);
+            program.clean_up();
+            assert!(show(&program) == unused);
+        }
+    });
+}
+
+#[test]
+fn a_unit_leaves_its_pages_to_the_clean_up() {
+    alone(|| {
+        let program = load(&module(1536, "abc", ""), EngineKind::Wasmtime);
+        program.clean_up();
+        run(&program, Action::Return, 4096, false);
+        let resident = mebibytes("RssAnon:");
+        program.clean_up();
+        assert!(resident - mebibytes("RssAnon:") > 64);
+    });
+}
+
+#[test]
 fn programs_and_threads_share_nothing() {
     alone(|| {
         // wasmtime copies the data of the last module, because it is too sparse for an image.

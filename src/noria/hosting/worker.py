@@ -149,6 +149,7 @@ class _Worker(process.Worker):
             derive=derive,
             scripts=scripts,
         )
+        self.used = None if scripts else app.program
 
         def failed(status: int, reason: object = "") -> Frame:
             return Frame(channel.DONE, status, outcome.fuel, second=outcome.log + str(reason).encode())

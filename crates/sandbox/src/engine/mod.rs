@@ -166,6 +166,9 @@ pub trait Compiled: Send + Sync {
         folder: Option<Folder>,
     ) -> Result<Outcome, MachineError>;
 
+    /// See [`Program::clean_up`](crate::Program::clean_up).
+    fn clean_up(&self, _files: &Arc<Files>) {}
+
     /// Creates an instance before its unit is known.
     ///
     /// # Errors

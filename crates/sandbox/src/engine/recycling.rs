@@ -24,13 +24,21 @@ const KEPT_BYTES_MAX: usize = 32 << 20;
 const UNCHANGED_BYTES_MAX: usize = 2 << 20;
 
 /// The program that ran last, and its next instance. Nobody waits for this lock, which a fork can leave locked.
-static LATEST: Mutex<Option<(u64, Option<Spare>)>> = Mutex::new(None);
+static LATEST: Mutex<Option<(u64, Option<Kept>)>> = Mutex::new(None);
 static KERNEL_REFUSES: AtomicBool = AtomicBool::new(false);
 
 /// Recycles the pages of one loaded program.
 pub(super) struct Recycler {
     program: u64,
     is_unsuitable: AtomicBool,
+    caller_cleans_up: AtomicBool,
+}
+
+/// What a process keeps between two units.
+enum Kept {
+    /// The instance of the last unit, which awaits its clean-up. It cannot run again.
+    Used(Instance, Option<Original>),
+    Spare(Spare),
 }
 
 struct Spare {
@@ -41,7 +49,8 @@ struct Spare {
 impl Recycler {
     pub(super) fn new() -> Self {
         static PROGRAMS: AtomicU64 = AtomicU64::new(0);
-        Self { program: PROGRAMS.fetch_add(1, Ordering::Relaxed), is_unsuitable: AtomicBool::new(false) }
+        let program = PROGRAMS.fetch_add(1, Ordering::Relaxed);
+        Self { program, is_unsuitable: AtomicBool::new(false), caller_cleans_up: AtomicBool::new(false) }
     }
 
     /// Calls `run` with an unused instance that `prepare` has made, now or after the previous unit.
@@ -50,19 +59,44 @@ impl Recycler {
         prepare: impl Fn() -> Result<Instance, MachineError>,
         run: impl FnOnce(&mut Instance) -> Result<Outcome, MachineError>,
     ) -> Result<Outcome, MachineError> {
-        let (mut used, original) = match self.exchange(None).filter(|(program, _)| *program == self.program) {
-            Some((_, Some(spare))) => (spare.instance, Some(spare.original)),
-            Some((_, None)) => (prepare()?, None),
-            // Recycling would only slow down programs that run once or take turns.
-            None => return run(&mut prepare()?),
+        // Recycling would only slow down programs that run once or take turns.
+        let Some(kept) = self.exchange(None) else { return run(&mut prepare()?) };
+        let (mut used, original) = match self.spare(kept, &prepare) {
+            Some(spare) => (spare.instance, Some(spare.original)),
+            None => (prepare()?, None),
         };
+        let initial = used.memory().len();
         let outcome = run(&mut used)?;
-        self.exchange(self.recycle(used, original, prepare));
+        // A large unit frees its memory at once, because the caller needs room for copies of the output.
+        let is_small = used.memory().len() - initial + outcome.output.len() <= KEPT_BYTES_MAX;
+        if is_small && self.caller_cleans_up.load(Ordering::Relaxed) {
+            self.exchange(Some(Kept::Used(used, original)));
+        } else {
+            self.exchange(self.recycle(used, original, prepare).map(Kept::Spare));
+        }
         Ok(outcome)
     }
 
-    fn exchange(&self, spare: Option<Spare>) -> Option<(u64, Option<Spare>)> {
-        LATEST.try_lock().ok()?.replace((self.program, spare))
+    /// Recycles the pages of the last unit. From the first call on, `run` leaves that to this method or the next unit.
+    pub(super) fn clean_up(&self, prepare: impl Fn() -> Result<Instance, MachineError>) {
+        self.caller_cleans_up.store(true, Ordering::Relaxed);
+        if let Some(kept) = self.exchange(None) {
+            self.exchange(self.spare(kept, prepare).map(Kept::Spare));
+        }
+    }
+
+    /// Returns what was kept, if this program ran last.
+    #[expect(clippy::option_option, reason = "a program that ran last may have nothing kept")]
+    fn exchange(&self, kept: Option<Kept>) -> Option<Option<Kept>> {
+        let (program, before) = LATEST.try_lock().ok()?.replace((self.program, kept))?;
+        (program == self.program).then_some(before)
+    }
+
+    fn spare(&self, kept: Option<Kept>, prepare: impl Fn() -> Result<Instance, MachineError>) -> Option<Spare> {
+        match kept? {
+            Kept::Used(used, original) => self.recycle(used, original, prepare),
+            Kept::Spare(spare) => Some(spare),
+        }
     }
 
     fn recycle(

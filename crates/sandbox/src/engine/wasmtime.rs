@@ -308,6 +308,17 @@ impl Compiled for Program {
         })
     }
 
+    fn clean_up(&self, files: &Arc<Files>) {
+        if let Some(recycler) = &self.recycler {
+            // After a failure, the next unit cleans up.
+            with_guest_stack(|| {
+                recycler.clean_up(|| self.prepare(files));
+                Ok(())
+            })
+            .ok();
+        }
+    }
+
     fn start_up(&self, unit: &Unit, folder: Folder, scripts: [String; 2]) -> Result<Started, MachineError> {
         if self.kind == EngineKind::Sgx {
             return Err(MachineError::Engine("an enclave cannot keep an image".into()));

@@ -94,6 +94,7 @@ class Worker:
         self.sandbox: _core.Sandbox | None = None
         self.programs: OrderedDict[tuple[bytes, str], _core.Program] = OrderedDict()
         self.refusals: dict[bytes, tuple[float, _core.NoriaError]] = {}
+        self.used: _core.Program | None = None
         self.context_bytes = 0
         self.manifest = b""
         self.places: dict[bytes, tuple[bytes, int, int]] = {}
@@ -118,6 +119,9 @@ class Worker:
             self.manifest, self.places = request.first, marshal.loads(request.second)
         else:
             self.channel.send(_attempt(self.run, request))
+            if self.used is not None:
+                self.used.clean_up()
+                self.used = None
 
     def start(self) -> None:
         """Start the engine, unless it runs."""
@@ -149,7 +153,7 @@ class Worker:
         on_output = self.send_output if request.status & messages.STREAMS else None
         files = (self.manifest, self.read_chunk) if request.status & messages.HAS_FOLDER else ()
         outcome = program.run(request.third, request.number, job_key, on_output, *files)
-        seconds = time.perf_counter() - begin
+        seconds, self.used = time.perf_counter() - begin, program
         return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
 
     def read_chunk(self, chunk: bytes) -> bytes:
