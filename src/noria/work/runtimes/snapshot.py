@@ -46,7 +46,7 @@ def recorded_calls(pin: RuntimePin) -> bytes | None:
 def build(pin: RuntimePin, wheel: Path, called: bytes | None = None, *, record: bool = False) -> bytes:
     """Return the snapshot built from `wheel`. The caller checks its program id.
 
-    With `record`, return the record of called functions instead. As `called`, it limits the compilation to them.
+    With `record`, return the record of called functions instead. Pass it as `called` to compile only those.
 
     Raises
     ------
