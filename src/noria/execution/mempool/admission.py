@@ -99,7 +99,8 @@ class TransactionAdmission:
             return []
         if self._stopped:
             raise ChainStopped()
-        size = _raw_size(items)
+        sizes = [0 if isinstance(item, _Decoded) else len(item) for item in items]
+        size = sum(sizes)
         if self._waiting + count > WAITING_MAX or self._waiting_bytes + size > WAITING_BYTES_MAX:
             busy = RejectedTransaction(
                 "pool-full",
@@ -110,8 +111,8 @@ class TransactionAdmission:
         self._waiting_bytes += size
         jobs: list[Awaitable[list[Outcome]]] = []
         for start in range(0, count, BATCH):
-            part = items[start : start + BATCH]
-            job = _Job(part, _raw_size(part), asyncio.get_running_loop().create_future())
+            part = slice(start, start + BATCH)
+            job = _Job(items[part], sum(sizes[part]), asyncio.get_running_loop().create_future())
             self._jobs.append(job)
             jobs.append(job.done)
         self._wake.set()
@@ -155,7 +156,10 @@ class TransactionAdmission:
         items = [item for job in jobs for item in job.items]
         raws = [item for item in items if not isinstance(item, _Decoded)]
         decoded = iter(await self._run(len(raws), decode_transactions, raws) if raws else ())
-        batch = [item if isinstance(item, _Decoded) else next(decoded) for item in items]
+        if len(raws) == len(items):
+            batch = list(decoded)
+        else:
+            batch = [item if isinstance(item, _Decoded) else next(decoded) for item in items]
         senders = {item.sender for item in batch if not isinstance(item, InvalidTransaction)}
         await self._load_accounts(senders)
         # No await may follow, so that the cached accounts still match the head.
@@ -219,7 +223,3 @@ def _fail(jobs: Iterable[_Job], error: Exception) -> None:
         if not job.done.done():
             job.done.set_exception(error)
             job.done.exception()  # avoids asyncio's warning if the caller was cancelled
-
-
-def _raw_size(items: Iterable[bytes | _Decoded]) -> int:
-    return sum(len(item) for item in items if not isinstance(item, _Decoded))
