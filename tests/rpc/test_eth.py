@@ -11,6 +11,7 @@ from noria._core import Transaction, decode_transaction, keccak256
 from noria.execution.accounts import DevAccount
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import DEV_BASE_FEE, DEV_CHAIN_ID
+from noria.rpc.inline import InlineCalls
 from tests.rpc import evm
 from tests.rpc.conftest import Rpc, hexed
 
@@ -513,3 +514,25 @@ async def test_raw_block(rpc: Rpc, chain: DevChain) -> None:
 
 def test_transaction_type_is_complete() -> None:
     assert {"raw", "hash"} <= set(dir(Transaction))
+
+
+async def test_inline_answers_equal_those_of_a_thread(
+    rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pay(rpc, dev_keys[0], dev_keys[1])
+    identity = {"to": "0x" + "04".zfill(40), "data": "0x1234"}
+    requests: list[tuple[Any, ...]] = [
+        ("eth_feeHistory", "0x2", "latest", [25, 75]),
+        ("eth_feeHistory", "0x1", "earliest"),
+        ("eth_getBlockByNumber", "latest", True),
+        ("eth_getBlockByHash", hexed(chain.head.hash), False),
+        ("eth_getBlockReceipts", "latest"),
+        ("eth_call", identity),
+        ("eth_call", identity, None, None, None),
+    ]
+    monkeypatch.setattr(InlineCalls, "may_run", lambda *_: False)
+    in_threads = [await rpc(*request) for request in requests]
+    assert all(in_threads)
+    assert in_threads[-2:] == ["0x1234"] * 2
+    monkeypatch.setattr(InlineCalls, "may_run", lambda *_: True)
+    assert [await rpc(*request) for request in requests] == in_threads

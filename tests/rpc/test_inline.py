@@ -91,3 +91,30 @@ async def test_number_of_kinds_is_bounded(calls: InlineCalls) -> None:
             break
     await calls.run("one more", HERE)
     assert len(calls._quick) == 1
+
+
+async def test_answer_is_immediate_only_for_a_quick_kind(calls: InlineCalls) -> None:
+    first = calls.answer("a", str, HERE)
+    assert not isinstance(first, str)
+    assert int(await first) != HERE()
+    assert calls.answer("a", str, HERE) == str(HERE())
+    assert calls.answer("a", str, spin, 2 * inline.QUICK_SECONDS) == str(HERE())
+    last = calls.answer("a", str, HERE)
+    assert not isinstance(last, str)
+    assert int(await last) != HERE()
+
+
+@pytest.mark.parametrize("earlier_calls", [0, 2, 5, 11])
+async def test_a_preempted_call_does_not_pay_for_earlier_ones(
+    calls: InlineCalls, monkeypatch: pytest.MonkeyPatch, earlier_calls: int
+) -> None:
+    pauses: list[float] = []
+    monkeypatch.setattr(CLOCK, "monotonic", lambda: CLOCK.seconds + sum(pauses))
+    await calls.run("a", HERE)
+    for _ in range(earlier_calls):
+        calls.run_now("a", spin, inline.QUICK_SECONDS / 5)
+    calls.run_now("a", pauses.append, 2 * inline.BLOCKING_SECONDS)
+    assert calls.may_run("a")
+    calls.run_now("a", spin, 0.0)
+    calls.run_now("a", spin, 1.1 * inline.QUICK_SECONDS)
+    assert not calls.may_run("a")

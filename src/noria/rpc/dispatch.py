@@ -142,7 +142,7 @@ class Dispatcher:
     def _prepare(self, request: RpcRequest, context: Any) -> _Call | _Refused:
         text = bytes(request.id)
         request_id = request.id if text else None
-        if text and not _valid_id(text):
+        if text and not text.isdigit() and not _valid_id(text):
             return _Refused(
                 _NULL, errors.invalid_request("invalid request: id must be a string, number or null")
             )

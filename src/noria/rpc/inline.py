@@ -7,14 +7,16 @@ duration, so an attacker can block the loop for only about one per cent of the t
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable, Hashable
-from typing import Final, ParamSpec, TypeVar
+from collections.abc import Callable, Coroutine, Hashable
+from typing import Any, Final, ParamSpec, TypeVar
 
 from noria.rpc.workers import Workers
 
 P = ParamSpec("P")
 R = TypeVar("R")
+T = TypeVar("T")
 
 QUICK_SECONDS: Final = 0.000_5
 """CPU time below which a kind of call counts as fast."""
@@ -22,6 +24,8 @@ BLOCKING_SECONDS: Final = 0.005
 """An inline call that blocks the loop for longer than this disables inlining."""
 COOLDOWN_FACTOR: Final = 100
 _KINDS_KEPT: Final = 4_096
+_READING_SECONDS: Final = QUICK_SECONDS / 2
+"""How long inline calls share one reading of the CPU time. A call can seem slower by this, never faster."""
 
 
 class InlineCalls:
@@ -30,13 +34,14 @@ class InlineCalls:
     While `may_block` returns true, as on a fork, a kind's past says nothing and every call uses a thread.
     """
 
-    __slots__ = ("_may_block", "_open_from", "_quick", "_workers")
+    __slots__ = ("_may_block", "_open_from", "_processor", "_quick", "_read_at", "_workers")
 
     def __init__(self, workers: Workers, may_block: Callable[[], bool] = bool) -> None:
         self._may_block = may_block
         self._workers = workers
         self._quick: dict[Hashable, None] = {}
         self._open_from = 0.0
+        self._read_at, self._processor = -math.inf, 0.0
 
     def may_run(self, kind: Hashable) -> bool:
         """Return whether a call of this kind runs on the loop now."""
@@ -44,13 +49,15 @@ class InlineCalls:
 
     def run_now(self, kind: Hashable, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call ``function`` on the loop, if `may_run` has allowed it."""
-        began, processor = time.monotonic(), time.thread_time()
+        began = time.monotonic()
+        if began - self._read_at > _READING_SECONDS:
+            self._read_at, self._processor = began, time.thread_time()
         try:
             return function(*args, **kwargs)
         finally:
             # CPU time cannot exceed wall time, and reading it costs a system call.
             if (wall := time.monotonic() - began) > QUICK_SECONDS:
-                self._ran_inline(kind, wall, time.thread_time() - processor)
+                self._ran_inline(kind, wall, time.thread_time() - self._processor)
 
     async def run(self, kind: Hashable, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call ``function``. ``kind`` is a key that groups calls of similar duration."""
@@ -68,6 +75,18 @@ class InlineCalls:
                 self._quick.clear()
             self._quick[kind] = None
         return result
+
+    def answer(
+        self, kind: Hashable, finish: Callable[[R], T], function: Callable[..., R], *args: Any
+    ) -> T | Coroutine[Any, Any, T]:
+        """Like `run`, followed by `finish`. An inline call returns at once, and needs no task or timer."""
+        if self.may_run(kind):
+            return finish(self.run_now(kind, function, *args))
+
+        async def later() -> T:
+            return finish(await self.run(kind, function, *args))
+
+        return later()
 
     def _ran_inline(self, kind: Hashable, wall_seconds: float, processor_seconds: float) -> None:
         # Use CPU time: on a busy machine, wall time includes preemption.

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Raw
 
 from noria.rpc.errors import ParamError, RpcError, invalid_params
-from noria.rpc.params import Codec, Schema
+from noria.rpc.params import Codec, Schema, json_object
 
 _NULL = Raw(b"null")
 
@@ -45,7 +45,7 @@ class Method:
     batch: BatchHandler | None
     _decoder: msgspec.json.Decoder[Any]
     _required: int
-    _steps: tuple[tuple[Callable[[Any], Any] | None, bool, Any], ...]
+    _steps: tuple[tuple[int, Callable[[Any], Any] | None, bool, Any, Raw | None], ...]
     route: Route | None = None
 
     def bind(self, params: Raw) -> tuple[Any, ...]:
@@ -63,17 +63,18 @@ class Method:
         except (msgspec.MsgspecError, UnicodeDecodeError):
             raise self._explain(bytes(params)) from None
         values = []
-        for wire, (convert, required, default) in zip(wires, self._steps, strict=True):
-            if wire is None:
+        for index, convert, required, default, omitted in self._steps:
+            wire = wires[index]
+            if wire is omitted:
                 values.append(default)
                 continue
             try:
                 value = wire if convert is None else convert(wire)
             except ParamError as error:
-                raise invalid_params(f"invalid argument {len(values)}: {error}") from None
+                raise invalid_params(f"invalid argument {index}: {error}") from None
             if value is None:
                 if required:
-                    raise invalid_params(f"missing value for required argument {len(values)}")
+                    raise invalid_params(f"missing value for required argument {index}")
                 value = default
             values.append(value)
         return tuple(values)
@@ -156,7 +157,10 @@ def _method(name: str, handler: Handler, result: Schema, batch: BatchHandler | N
         batch=batch,
         _decoder=msgspec.json.Decoder(wire),
         _required=sum(param.required for param in params),
-        _steps=tuple((param.codec.convert, param.required, param.default) for param in params),
+        _steps=tuple(
+            (index, param.codec.convert, param.required, param.default, _omitted(param))
+            for index, param in enumerate(params)
+        ),
     )
 
 
@@ -171,6 +175,11 @@ def _params(handler: Handler) -> tuple[Param, ...]:
         default = None if required else parameter.default
         found.append(Param(parameter.name, get_args(annotation)[1], required, default))
     return tuple(found)
+
+
+def _omitted(param: Param) -> Raw | None:
+    """Return the decoded value that stands for the parameter's default without a conversion."""
+    return _NULL if param.codec.convert is json_object else None
 
 
 def _wire_field(param: Param) -> tuple[str, Any] | tuple[str, Any, Any]:

@@ -178,7 +178,8 @@ async def fee_history(
     reward_percentiles: PercentilesArg = [],  # noqa: B006
 ) -> dict[str, Any]:
     """Return base fees and gas used of past blocks, with the operator's present price as every reward."""
-    answer: dict[str, Any] = await eth.fee_history(context, block_count, newest_block)
+    found = eth.fee_history(context, block_count, newest_block)
+    answer: dict[str, Any] = found if isinstance(found, dict) else await found
     # Foundry and wallets derive their tip from the rewards. Past tips may be below the price, or zero.
     if reward_percentiles and (ratios := answer["gasUsedRatio"]):
         answer["reward"] = [[hex(await _price(context))] * len(reward_percentiles)] * len(ratios)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from msgspec import Raw
@@ -34,6 +35,8 @@ registry: Final = Registry()
 _BLOCK: Final = nullable(an_object("Block"))
 _TRANSACTION: Final = nullable(an_object("Transaction"))
 _RECEIPT: Final = nullable(an_object("Receipt"))
+
+_Json = Raw | Coroutine[Any, Any, Raw | None] | None
 
 _SIZE_CLASS_BITS: Final = 20
 """Blocks are grouped into size classes of 2**20 gas."""
@@ -95,12 +98,12 @@ def blob_base_fee(context: Context) -> str:
 
 
 @registry.method("eth_feeHistory", an_object("Fee history"))
-async def fee_history(
+def fee_history(
     context: Context,
     block_count: CountArg,
     newest_block: BlockNumberArg,
     reward_percentiles: PercentilesArg = [],  # noqa: B006
-) -> dict[str, Any]:
+) -> dict[str, Any] | Coroutine[Any, Any, dict[str, Any]]:
     """Return base fees, gas used and effective tips of past blocks."""
     node = context.node
     newest = node.header(node.state_hash(newest_block))
@@ -108,9 +111,16 @@ async def fee_history(
     if count == 0:
         return {"oldestBlock": "0x0", "gasUsedRatio": None}
     kind = ("fee history", count, len(reward_percentiles))
-    history = await node.inline.run(kind, node.engine.fee_history, newest.hash, count, reward_percentiles)
+    finish = partial(_fee_answer, context, newest, bool(reward_percentiles))
+    return node.inline.answer(kind, finish, node.engine.fee_history, newest.hash, count, reward_percentiles)
+
+
+def _fee_answer(
+    context: Context, newest: Header, has_rewards: bool, history: list[tuple[Header, list[int]]]
+) -> dict[str, Any]:
+    chain = context.node.chain
     headers = [header for header, _ in history]
-    next_fee = node.chain.next_base_fee if newest.hash == node.chain.head.hash else newest.next_base_fee()
+    next_fee = chain.next_base_fee if newest.hash == chain.head.hash else newest.next_base_fee()
     answer: dict[str, Any] = {
         "oldestBlock": hex(headers[0].number),
         "baseFeePerGas": [hex(header.base_fee_per_gas) for header in headers] + [hex(next_fee)],
@@ -118,7 +128,7 @@ async def fee_history(
         "baseFeePerBlobGas": [_BLOB_BASE_FEE] * (len(headers) + 1),
         "blobGasUsedRatio": [0.0] * len(headers),
     }
-    if reward_percentiles:
+    if has_rewards:
         answer["reward"] = [[hex(tip) for tip in tips] for _, tips in history]
     return answer
 
@@ -153,17 +163,22 @@ def _ratio(header: Header) -> float:
 
 
 @registry.method("eth_getBlockByHash", _BLOCK)
-async def get_block_by_hash(context: Context, block_hash: HashArg, hydrated: BoolArg) -> Raw | None:
+def get_block_by_hash(context: Context, block_hash: HashArg, hydrated: BoolArg) -> _Json:
     """Return a block by its hash, with transaction hashes or whole transactions."""
-    return await _by_size(context, block_hash, context.node.engine.block_json, hydrated)
+    return _by_size(context, block_hash, context.node.engine.block_json, hydrated)
 
 
 @registry.method("eth_getBlockByNumber", _BLOCK)
-async def get_block_by_number(context: Context, block: BlockNumberArg, hydrated: BoolArg) -> Raw | None:
+def get_block_by_number(context: Context, block: BlockNumberArg, hydrated: BoolArg) -> _Json:
     """Return a block by its number or tag, with transaction hashes or whole transactions."""
-    if (pending := await _pending(context, block)) is not None:
-        return Raw(await context.node.workers.run(pending.to_json, hydrated))
-    return await _by_size(context, context.node.block_hash(block), context.node.engine.block_json, hydrated)
+    node = context.node
+    if (chain := node.dev_chain) is None or block.tag != "pending":
+        return _by_size(context, node.block_hash(block), node.engine.block_json, hydrated)
+
+    async def pending() -> Raw:
+        return Raw(await node.workers.run((await chain.pending_block()).block.to_json, hydrated))
+
+    return pending()
 
 
 async def _pending(context: Context, block: BlockRef) -> ExecutedBlock | None:
@@ -217,20 +232,20 @@ def uncle_by_number(context: Context, block: BlockNumberArg, index: QuantityArg)
 
 
 @registry.method("eth_getBlockReceipts", nullable(array_of(an_object("Receipt"))))
-async def get_block_receipts(context: Context, block: BlockArg) -> Raw | None:
+def get_block_receipts(context: Context, block: BlockArg) -> _Json:
     """Return the receipts of all transactions of a block."""
-    return await _by_size(context, context.node.block_hash(block), context.node.engine.block_receipts_json)
+    return _by_size(context, context.node.block_hash(block), context.node.engine.block_receipts_json)
 
 
-async def _by_size(
+def _by_size(
     context: Context, block_hash: bytes | None, read: Callable[..., bytes | None], *more: bool
-) -> Raw | None:
+) -> _Json:
     """Read block data inline or in a thread, using the block's gas as an estimate of its size."""
     header = None if block_hash is None else context.node.engine.header(block_hash)
     if header is None:
         return None
     kind = (read.__name__, more, header.gas_used >> _SIZE_CLASS_BITS)
-    return _raw(await context.node.inline.run(kind, read, block_hash, *more))
+    return context.node.inline.answer(kind, _raw, read, block_hash, *more)
 
 
 # ---------------------------------------------------------------- transactions

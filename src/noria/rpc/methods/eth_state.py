@@ -187,12 +187,12 @@ def call(
     if kind is not None and block is not PENDING and node.inline.may_run(kind):
         at, cap = node.state_hash(block), node.config.call_gas_cap
         return _answer(node.inline.run_now(kind, node.engine.call, at, transaction, gas_cap=cap))
+    return _call_later(context, kind, node.engine.call, transaction, block, state_overrides, block_overrides)
 
-    async def later() -> str:
-        overrides = state_overrides, block_overrides
-        return _answer(await _execute(context, kind, node.engine.call, transaction, block, *overrides))
 
-    return later()
+async def _call_later(*arguments: Any) -> str:
+    # As a closure, this would slow down every call that runs at once.
+    return _answer(await _execute(*arguments))
 
 
 async def _execute(
