@@ -22,6 +22,8 @@ from benchmarks.tools import CHAIN_OPTIONS, Project
 
 TESTS: Final = 100
 BLOCKS: Final = 1_000
+TARGET: Final = 1.0
+"""The highest ratio of the times."""
 
 
 def suite_seconds(project: Project, file: str, node: Node) -> float:
@@ -45,7 +47,8 @@ def row(name: str, measure: Callable[[Node], float], rounds: int) -> list[str]:
                 times[node.name].append(measure(node))
             print(f"{node.name}: {name}: {times[node.name][-1]:.2f} s", file=sys.stderr, flush=True)
     ours, theirs = map(statistics.median, times.values())
-    return [name, f"{ours:.2f}", f"{theirs:.2f}", f"{ours / theirs:.2f}"]
+    verdict = "met" if ours <= TARGET * theirs else "**missed**"
+    return [name, f"{ours:.2f}", f"{theirs:.2f}", f"{ours / theirs:.2f}", f"≤ {TARGET}: {verdict}"]
 
 
 def main() -> None:
@@ -72,7 +75,7 @@ def main() -> None:
         "snapshot, sends two transactions, provokes a revert, sets a balance and advances the time. The "
         "times are those that Node's test runner reports."
     )
-    table = Table("Seconds", ["", "noria", "anvil", "ratio"], rows)
+    table = Table("Seconds", ["", "noria", "anvil", "ratio", "target"], rows)
     publish("dev_suite", [table], [note], record=arguments.record)
 
 

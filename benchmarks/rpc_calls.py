@@ -30,7 +30,12 @@ SUPPLY: Final = 10**24
 ROUND_SECONDS: Final = 0.5
 LOADS: Final = ((1, 1), (4, 1), (16, 1), (64, 1), (1, 100), (4, 100))
 """Connections, and calls per request."""
-COLUMNS: Final = ["connections", "batch", "noria", "anvil", "ratio", "quartiles", "noria p99", "anvil p99"]
+TARGETS: Final = {(1, 1): 0.9, (4, 1): 1.0, (16, 1): 1.0, (64, 1): 0.9}
+"""The lowest share of anvil's rate, by load."""
+COLUMNS: Final = [
+    *("connections", "batch", "noria", "anvil", "ratio", "quartiles"),
+    *("noria p99", "anvil p99", "target"),
+]
 
 
 def deploy_token(node: Node) -> bytes:
@@ -64,6 +69,7 @@ def row(nodes: list[tuple[Node, bytes]], connections: int, calls: int, rounds: i
     pairs = [[measure(node, token, connections, calls) for node, token in nodes] for _ in range(rounds)]
     low, ratio, high = statistics.quantiles([ours[0] / theirs[0] for ours, theirs in pairs], n=4)
     by_node = list(zip(*pairs, strict=True))
+    target = TARGETS.get((connections, calls))
     return [
         str(connections),
         str(calls),
@@ -71,6 +77,7 @@ def row(nodes: list[tuple[Node, bytes]], connections: int, calls: int, rounds: i
         f"{ratio:.2f}",
         f"{low:.2f} to {high:.2f}",
         *(f"{statistics.median(latency for _, latency in results):.1f} ms" for results in by_node),
+        "" if target is None else f"≥ {target}: {'met' if ratio >= target else '**missed**'}",
     ]
 
 
