@@ -10,7 +10,7 @@ from eth_abi.exceptions import DecodingError, EncodingError
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.execution.abi import AbiError
+from noria.execution.abi import tuple_codec
 from noria.execution.contract import Layout
 
 LEAVES = {
@@ -64,7 +64,7 @@ def plain(value: Any) -> Any:
 @given(FIELDS, st.data())
 def test_values_and_damaged_data_agree_with_eth_abi(fields: list[Any], data: st.DataObject) -> None:
     layout, values = Layout(fields, {}), data.draw(st.tuples(*map(values_of, fields)))
-    encoded = layout.encoder(values)
+    encoded = tuple_codec(fields, {}).encode(values)
     assert encoded == encode(layout.types, values)
     assert plain(layout.decode(encoded)) == plain(values)
     word = data.draw(WORDS).to_bytes(32)
@@ -85,8 +85,8 @@ def test_unusual_values_are_encoded_or_refused_as_by_eth_abi(kind: str) -> None:
     for value in (*numbers, *texts, [], [1], (1, 2), [1, 256], [b"a"], {1, 2}, range(2)):
         try:
             expected = encode([kind], [value])
-        except EncodingError:
-            with pytest.raises(AbiError):
+        except EncodingError as error:
+            with pytest.raises(type(error)):
                 layout.encoder([value])
         else:
             assert layout.encoder([value]) == expected

@@ -1,12 +1,11 @@
 """The contract ABI's encoding of integers, booleans, addresses, bytes, arrays and structs.
 
-It accepts and refuses the same data as ``eth_abi``, whose import would delay every script and command by a
-quarter of a second.
+It agrees with ``eth_abi``, whose import would delay every script and command by a quarter of a second, but
+takes addresses only as bytes.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -125,8 +124,6 @@ def _split(parts: Sequence[Codec], words: int, data: bytes, start: int) -> list[
 
 
 def _encode_address(value: Any) -> bytes:
-    if isinstance(value, str) and re.fullmatch("(0[xX])?[0-9a-fA-F]{40}", value):
-        value = bytes.fromhex(value[-40:])
     if len(_typed(value, bytes | bytearray)) != 20:
         raise AbiError(f"an address has 20 bytes, not {len(value)}")
     return bytes(12) + bytes(value)

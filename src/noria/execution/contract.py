@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from importlib import resources
@@ -158,8 +159,13 @@ class Layout:
         self.types = tuple(_type(field, bits).replace("string", "bytes") for field in fields)
 
     def encoder(self, values: Sequence[object]) -> bytes:
-        """Encode a value for each field, or raise `AbiError`."""
-        return self._codec.encode(values)
+        """Encode a value for each field, or raise the ``EncodingError`` of ``eth_abi``."""
+        with suppress(AbiError):
+            return self._codec.encode(values)
+        # The library judges unusual values, because programs catch its errors.
+        from eth_abi.abi import encode
+
+        return encode(self.types, values)
 
     def decode(self, data: bytes) -> list[Any] | None:
         """Return the value of each field, or None if the data is malformed."""
