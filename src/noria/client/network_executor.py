@@ -159,7 +159,7 @@ class Executor(futures.Executor):
         audit: float | None = None,
         dispute: bool | None = None,
         max_price: str | int | None = None,
-        miners: int | Sequence[Address] | None = None,
+        miners: int | Sequence[Address | str] | None = None,
         deadline: float | None = None,
         patience: float = PATIENCE_SECONDS,
         fuel_limit: int | None = None,

@@ -12,6 +12,7 @@ from noria.client.job.recovery import end_job
 from noria.client.job.settings import JobOptions, settings_of
 from noria.client.job.setup import Connected, WrongDeveloper
 from noria.execution.system_contracts import PROGRAM_REGISTRY
+from noria.inference.gateway.hiring import open_model_job
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.primitives.addresses import checksum_address
@@ -80,6 +81,27 @@ async def test_the_fork_gives_an_open_job_more_time_but_its_requester_can_still_
 def test_a_job_that_chooses_its_miners_is_private_by_default(options, is_public, may_grow):
     settings = settings_of("1 NOR", JobOptions(**options), warns_of_waits=False)
     assert (settings.public, settings.may_grow) == (is_public, may_grow)
+
+
+TEXT = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
+
+
+def test_miners_are_named_by_text_or_bytes():
+    miners = [TEXT, f"0x{address(1).hex()}", address(2), bytearray(address(3))]
+    settings = settings_of("1 NOR", JobOptions(miners=miners), warns_of_waits=False)
+    assert settings.named == (bytes.fromhex(TEXT[2:]), address(1), address(2), address(3))
+    assert {type(each) for each in settings.named} == {bytes}
+
+
+@pytest.mark.parametrize(
+    "miners",
+    [TEXT, bytes(20), "4", 2.5, ["alice"], [TEXT[:-1]], [TEXT.replace("f", "F", 1)], [b"short"], [7]],
+)
+async def test_miners_that_are_no_list_of_addresses_are_refused_before_a_job_opens(miners):
+    with pytest.raises(ValueError, match=r"^miners (must list|takes) addresses"):
+        settings_of("1 NOR", JobOptions(miners=miners, replicas=1), warns_of_waits=False)
+    with pytest.raises(ValueError, match=r"^named (must list|takes) addresses"):
+        await open_model_job(None, None, None, budget=1, named=miners).__aenter__()
 
 
 @pytest.mark.parametrize("developer", ["", "alice", "0x12", b"short", 7, True])

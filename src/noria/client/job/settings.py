@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, TypedDict
@@ -39,7 +39,7 @@ class JobOptions(TypedDict, total=False):
     audit: float | None
     dispute: bool | None
     max_price: str | int | None
-    miners: int | Sequence[Address] | None
+    miners: int | Sequence[Address | str] | None
     deadline: float | None
     patience: float
     fuel_limit: int | None
@@ -105,7 +105,7 @@ def settings_of(
         options.get("sample"),
         options.get("liars", policy.LIARS),
     )
-    named = () if miners is None or isinstance(miners, int) else tuple(miners)
+    named = () if miners is None or isinstance(miners, int) else addresses_of("miners", miners)
     count = miners if isinstance(miners, int) else len(named) or max(MINERS_MIN, choice.replicas + 1)
     if not choice.replicas <= count <= MINERS_MAX:
         raise InvalidOption(
@@ -144,11 +144,25 @@ def settings_of(
     )
 
 
+def addresses_of(name: str, values: object) -> tuple[Address, ...]:
+    """Parse an option that lists addresses as text or bytes; raise `ValueError` if it is anything else."""
+    if isinstance(values, str | bytes | bytearray) or not isinstance(values, Iterable):
+        raise InvalidOption(name, f"takes addresses as a list, not {values!r:.60}: put them in [ ]")
+    try:
+        return tuple(map(_address_of, values))
+    except ValueError as error:
+        raise InvalidOption(name, f"must list addresses: {error}") from None
+
+
+def _address_of(value: object) -> Address:
+    return parse_address(f"0x{value.hex()}" if isinstance(value, bytes | bytearray) else value)
+
+
 def _developer_of(developer: object) -> Address | None:
     if developer is None:
         return None
     try:
-        return parse_address(f"0x{developer.hex()}" if isinstance(developer, bytes) else developer)
+        return _address_of(developer)
     except ValueError as error:
         raise InvalidOption("developer", f"must be an address from `noria program list`: {error}") from None
 

@@ -9,6 +9,7 @@ from typing import Final
 from noria.bindings.access import ChainAccess
 from noria.client.job.guard import guarded
 from noria.client.job.recovery import close_orphaned_jobs
+from noria.client.job.settings import addresses_of
 from noria.client.job.setup import Connected, claim_rules, fund, requester_transport
 from noria.client.wallet import Wallet
 from noria.inference.models.errors import DownloadFailed
@@ -41,7 +42,7 @@ async def open_model_job(
     budget: int,
     miners: int = 4,
     max_price: int | None = None,
-    named: Sequence[Address] = (),
+    named: Sequence[Address | str] = (),
     notify: Callable[[str], None] = lambda _: None,
 ) -> AsyncIterator[StreamingJob]:
     """Open a private job with miners that offer a model, and close it afterwards.
@@ -59,11 +60,14 @@ async def open_model_job(
 
     Raises
     ------
+    ValueError
+        If `named` is no list of addresses.
     NoMiners
         If no miner offers the model. No money is locked then.
     JobError, ChainAccessError, JournalError
         If the job cannot be opened.
     """
+    addresses = addresses_of("named", named)
     access, program = connected.access, model.program_id
     async with AsyncExitStack() as stack:
         journal = JobJournal()
@@ -78,9 +82,9 @@ async def open_model_job(
         if max_price is None:
             max_price = PRICE_FACTOR * await connected.floor_price()
         offers = await ModelSearch(access, transport, program, install=True, notify=notify).draw(
-            len(named) or miners,
+            len(addresses) or miners,
             max_price=max_price - royalty,
-            named=named,
+            named=addresses,
             banned=journal.bans(access.genesis_root),
         )
         await fund(connected, wallet, Wei(budget))

@@ -118,7 +118,7 @@ class NativeExecutor(futures.Executor):
         node: str | None = None,
         replicas: int | None = None,
         max_price: str | int | None = None,
-        miners: int | Sequence[Address] | None = None,
+        miners: int | Sequence[Address | str] | None = None,
         deadline: float | None = None,
         patience: float | None = None,
         packages: Iterable[str] = (),
