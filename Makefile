@@ -31,7 +31,7 @@ DOCS_VENV := build/docs-tools
 # build/rust exists only if the machine has no recent Rust of its own.
 export PATH := $(CURDIR)/build/rust/bin:$(PATH)
 
-RUST_SOURCES := Cargo.toml Cargo.lock $(shell find crates -name '*.rs' -o -name Cargo.toml)
+RUST_SOURCES := Cargo.toml Cargo.lock $(shell find crates -name '*.rs' -o -name '*.profile' -o -name Cargo.toml)
 PACKAGES := $(sort $(foreach file,$(wildcard tests/*/test_*.py crates/*/Cargo.toml),$(word 2,$(subst /, ,$(file)))))
 PYTEST := $(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) --dist worksteal
 PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r

@@ -57,12 +57,11 @@ BATCH: Final = 64
 """Receipts per batch."""
 COMMIT_BYTES: Final = 420
 """Calldata size of the transaction that commits a batch."""
-TARGET: Final = 0.10
-STRETCH_GOAL: Final = 0.05
+TARGET: Final = 0.05
 RUNS_MAX: Final = 255
 """Most kernel runs per unit; the input stores the count in one byte."""
 FINAL_SECONDS: Final = 300.0
-PYTHON_ROUNDS: Final = 7
+PYTHON_ROUNDS: Final = 3
 
 
 def processor_seconds(pid: int) -> float:
@@ -430,7 +429,7 @@ def measure(
         f"The node was monitored for {node.seconds:.0f} s, in which the chain grew by {node.blocks} blocks; "
         f"VERIFY_SHARE is {DEVNET.verify_share_percent} % of a core here. On a larger machine, divide the "
         "node's share by the number of cores.",
-        f"Target: at most {TARGET:.0%} in total, with {STRETCH_GOAL:.0%} as the stretch goal. For C it is "
+        f"Target: at most {TARGET:.0%} in total. For C it is "
         f"{verdicts['median']} by the medians and {verdicts['least']} by the best times. Best times "
         "approximate an idle machine; medians include the effects of other load, such as cache misses.",
     ]

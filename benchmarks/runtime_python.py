@@ -1,22 +1,29 @@
-"""The instrumented Python runtime: speed against native CPython, compilation time and unit latency.
+"""The instrumented Python runtime: speed against CPython and Wasmtime, compilation time and unit latency.
 
     python -m benchmarks.runtime_python [--native PYTHON] [--quick] [--record]
 
 The baseline is an optimised CPython of the runtime's version, which `make cpython` takes from conda-forge. An
-interpreter built without profile-guided optimisation would flatter the runtime. Both sides alternate on one
-core, and report their best CPU time.
+interpreter built without profile-guided optimisation would flatter the runtime. The second baseline is the
+same module without rules on the newest Wasmtime. All sides alternate on one core, and report their best CPU
+time.
 """
 
 from __future__ import annotations
 
 import argparse
+import io
 import math
 import os
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from importlib import metadata
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +38,7 @@ from noria.work.runtimes import Runtime, install
 FUEL: Final = 10**13
 UNITS: Final = 300
 STARTS: Final = 7
+NOT_SUPPORTED: Final = 52
 
 NATIVE: Final = """
 import json, math, random, re, sys, time
@@ -72,30 +80,71 @@ def native_run(python: Path, name: str) -> tuple[float, str]:
     return float(seconds), result
 
 
-def compare(program: Program, python: Path, rounds: int) -> list[tuple[str, ...]]:
+def plain_runner(module: Path) -> Callable[[bytes], bytes]:
+    """Compile a module without rules on PyPI's Wasmtime; return a function from input to output."""
+    import wasmtime
+
+    config = wasmtime.Config()
+    config.wasm_exceptions = True
+    engine = wasmtime.Engine(config)
+    compiled = wasmtime.Module.from_file(engine, module)
+
+    def run(archive: bytes) -> bytes:
+        store, source, output = wasmtime.Store(engine), io.BytesIO(archive), io.BytesIO()
+
+        def host(name: str, *arguments: int) -> int:
+            if name == "proc_exit":
+                raise EOFError
+            if name not in ("fd_read", "fd_write"):
+                return 0 if name in ("random_get", "clock_time_get") else NOT_SUPPORTED
+            _, vectors, _, done = arguments
+            start, length = struct.unpack("<II", memory.read(store, vectors, vectors + 8))
+            if name == "fd_write":
+                length = output.write(memory.read(store, start, start + length))
+            else:
+                length = memory.write(store, part, start) if (part := source.read(length)) else 0
+            memory.write(store, struct.pack("<I", length), done)
+            return 0
+
+        imports = [wasmtime.Func(store, each.type, partial(host, each.name)) for each in compiled.imports]
+        exports = wasmtime.Instance(store, compiled, imports).exports(store)
+        memory = exports["memory"]
+        with suppress(EOFError):
+            exports["_start"](store)
+        return output.getvalue()
+
+    return run
+
+
+def compare(program: Program, module: Path, python: Path, rounds: int) -> list[tuple[str, ...]]:
+    run_plain = plain_runner(module)
     rows: list[tuple[str, ...]] = []
     ratios = []
     for function, argument in WORKLOADS:
         call = capture(function).call((argument,), {})
-        native = guest = math.inf
+        native = plain = guest = math.inf
         for _ in range(rounds):
             seconds, result = native_run(python, function.__name__)
             began = time.process_time()
+            output = run_plain(call.archive)
+            middle = time.process_time()
             outcome = program.run(call.archive, FUEL)
-            native, guest = min(native, seconds), min(guest, time.process_time() - began)
-            assert repr(decode_result(outcome.output, call.classes)) == result
-        ratios.append(guest / native)
+            guest = min(guest, time.process_time() - middle)
+            native, plain = min(native, seconds), min(plain, middle - began)
+            assert output == outcome.output
+            assert repr(decode_result(output, call.classes)) == result
+        ratios.append((guest / native, guest / plain))
         rows.append(
             (
                 function.__name__,
-                f"{native * 1000:,.0f}",
-                f"{guest * 1000:,.0f}",
-                f"{guest / native:.2f}",
+                *(f"{seconds * 1000:,.0f}" for seconds in (native, plain, guest)),
+                *(f"{ratio:.2f}" for ratio in ratios[-1]),
                 f"{outcome.fuel / 1e9:.2f}",
                 f"{guest / outcome.fuel * 1e9:.3f}",
             )
         )
-    rows.append(("geometric mean", "", "", f"{statistics.geometric_mean(ratios):.2f}", "", ""))
+    means = (f"{statistics.geometric_mean(column):.2f}" for column in zip(*ratios, strict=True))
+    rows.append(("geometric mean", "", "", "", *means, "", ""))
     return rows
 
 
@@ -158,21 +207,31 @@ def main() -> None:
     assert program is not None
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, [max(cores)])
-    compared = compare(program, arguments.native.absolute(), 1 if arguments.quick else 7)
+    compared = compare(program, runtime.path, arguments.native.absolute(), 1 if arguments.quick else 5)
     os.sched_setaffinity(0, cores)
     publish(
         "runtime_python",
         [
             Table(
                 "Plain Python in the runtime",
-                ["", "native ms", "runtime ms", "ratio", "fuel, 10^9", "ns / fuel"],
+                [
+                    "",
+                    "native ms",
+                    "plain ms",
+                    "runtime ms",
+                    "to native",
+                    "to plain",
+                    "fuel, 10^9",
+                    "ns / fuel",
+                ],
                 compared,
             ),
             Table("The runtime", ["", "measured", "target"], measure(runtime, program, arguments.quick)),
         ],
         [
-            f"Native is `{version}`. The runtime is CPython 3.15 with the fuel, stack "
-            "and NaN rules. Target: at most 3 times native; stretch goal: 2."
+            f"Native is `{version}`. Plain is the runtime's module without rules, on Wasmtime "
+            f"{metadata.version('wasmtime')}. "
+            "Targets for the mean: at most 2.5 times native, and 1.10 times plain."
         ],
         record=arguments.record,
     )

@@ -796,6 +796,9 @@ class Program:
         From the first call on, a unit returns before that work. If the caller omits a call, the next unit does it.
         """
     @property
+    def is_optimised(self) -> bool:
+        """Whether the optimiser had a profile for it (``docs/internals/optimiser.md``)."""
+    @property
     def image_bytes(self) -> int:
         """The memory that an image occupies; 0 for another program."""
     def run_app(

@@ -45,3 +45,7 @@ def test_clocks_around_a_product_count_its_fuel_and_not_the_hosts_time(program):
     small, large, again = (run(program, clocks_around_products, size) for size in (100, 400, 400))
     assert large == again
     assert all(0 < 10 * short < long for short, long in zip(small, large, strict=True))
+
+
+def test_the_optimisers_profile_belongs_to_the_pinned_runtime(program):
+    assert program.is_optimised

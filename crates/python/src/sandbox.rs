@@ -84,6 +84,11 @@ impl Program {
         Ok(Outcome::new(py, outcome))
     }
 
+    #[getter]
+    fn is_optimised(&self) -> bool {
+        self.0.is_optimised()
+    }
+
     fn clean_up(&self, py: Python<'_>) {
         py.detach(|| self.0.clean_up());
     }
@@ -111,7 +116,7 @@ impl Program {
     ) -> PyResult<(Outcome, Option<Self>)> {
         let (raise, raised) = mpsc::channel();
         let reader = chunk_reader(Some(read_chunk), raise.clone());
-        let derive = Box::new(move |request: &[u8], fuel: u64| {
+        let derive = Arc::new(move |request: &[u8], fuel: u64| {
             let derived = Python::attach(|py| -> PyResult<(u64, Vec<u8>)> {
                 derive.bind(py).call1((PyBytes::new(py, request), fuel))?.extract()
             });

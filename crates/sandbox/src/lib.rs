@@ -4,7 +4,8 @@
 //! the stack rule and, unless the engine provides it, NaN canonicalisation.
 //!
 //! [`Sandbox`] compiles the result once per machine and runs its units. [`engine`] contains the engines, [`wasi`] is
-//! the program's only interface to the host, and [`cache`] shares compiled code between processes.
+//! the program's only interface to the host, and [`cache`] shares compiled code between processes. [`optimise`] speeds
+//! up the pinned runtimes.
 
 pub mod attachments;
 pub mod cache;
@@ -14,6 +15,7 @@ pub mod gemm;
 pub mod info;
 pub mod instrument;
 mod operators;
+pub mod optimise;
 pub mod prices;
 pub mod profile;
 pub mod program;

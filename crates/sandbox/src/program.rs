@@ -14,6 +14,7 @@ use crate::engine::{CompileError, Compiled, Engine, EngineKind, Instance, Listen
 use crate::float_mode;
 use crate::info::{Import, ModuleInfo};
 use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with};
+use crate::optimise::{self, optimise};
 use crate::profile::ProfileError;
 use crate::progress::{Progress, Stage};
 use crate::unit::{Outcome, Status, Unit, folder_program, program_id};
@@ -229,6 +230,13 @@ impl Sandbox {
         }
         self.engine.supports(&instrumented.info)?;
         drop(module);
+        // The other engines run the code as instrumented, so that they also cross-check the optimiser.
+        if self.kind == EngineKind::Wasmtime
+            && let Some(profile) = optimise::profile_of(&instrumented.bytes)
+        {
+            let failed = |reason| CompileError::Failed { engine: self.kind, reason };
+            instrumented.bytes = optimise(&instrumented.bytes, profile).map_err(|error| failed(error.to_string()))?;
+        }
         release_free_memory();
         self.progress.enter(Stage::Compiling);
         let code = self.engine.compile(&instrumented.bytes, &instrumented.info, &self.progress)?;
@@ -359,6 +367,12 @@ impl Program {
             Self { id: self.id, compiled: Some(compiled), files: Arc::default(), image: Some((kept, bytes)) }
         });
         Ok((outcome, image))
+    }
+
+    /// Whether the [optimiser](crate::optimise) had a profile for it.
+    #[must_use]
+    pub fn is_optimised(&self) -> bool {
+        self.compiled.as_ref().is_some_and(|compiled| compiled.is_optimised())
     }
 
     /// Restores the pages of the last unit and prepares the next instance, while nobody waits for an answer.

@@ -5,6 +5,7 @@ mod common;
 use arbitrary::Unstructured;
 use common::naive::{self, Naive};
 use common::{End, Guest};
+use noria_sandbox::optimise::{FAST, GUARD_EXPORT, optimise};
 use noria_sandbox::{Counter, Instrumented, NanRule, Options, instrument, instrument_with};
 use proptest::prelude::*;
 use wasm_smith::Config;
@@ -149,6 +150,35 @@ proptest! {
         let global = call_all(&rewrite(&module, options).bytes, noria_sandbox::START_EXPORT);
         // This includes the fuel at a trap in the middle of a block and at each host call.
         prop_assert!(local.iter().zip(&global).all(|(local, global)| seen(local) == seen(global)), "{local:?} {global:?}");
+    }
+
+    #[test]
+    fn fast_versions_agree_with_exact_ones_or_trap(bytes in bytes(), fuel in 0..FUEL) {
+        let Some(module) = module(&bytes.0, bytes.0[1] < 64) else { return Ok(()) };
+        let exact = rewrite(&module, Options { nan: NanRule::Injected, ..Options::default() }).bytes;
+        // Every function is hot, with random odds, counts and slots.
+        let word = |byte: &u8| format!(" {},{},{}", [byte % 10, 30][usize::from(byte.is_multiple_of(3))], byte % 4, byte % 7);
+        let line = |(index, sites): (usize, &[u8])| format!("{index}{}\n", sites.iter().map(word).collect::<String>());
+        let profile: String = bytes.0.chunks(bytes.0.len() / 20).enumerate().map(line).collect();
+        let optimised = optimise(&exact, &profile).expect("the module is optimised");
+        wasmparser::validate(&optimised).expect("what is written is valid");
+        let (Ok(mut exact), Ok(mut fast), Ok(mut repeated)) =
+            (Guest::try_new(&exact), Guest::try_new(&optimised), Guest::try_new(&optimised)) else { return Ok(()) };
+        fast.set(GUARD_EXPORT, FAST);
+        for name in exact.functions() {
+            let [exact, fast, repeated] = [&mut exact, &mut fast, &mut repeated].map(|guest| guest.call(&name, &[], fuel));
+            if exact.machine_failed || fast.machine_failed || repeated.machine_failed {
+                break;
+            }
+            prop_assert_eq!(&repeated, &exact);
+            if fast.fuel_left < Some(0) {
+                prop_assert!(exact.fuel_left < Some(0) && fast.host_calls == exact.host_calls);
+            } else if !fast.trapped() {
+                prop_assert_eq!(&fast, &exact);
+                continue;
+            }
+            break;
+        }
     }
 
     #[test]

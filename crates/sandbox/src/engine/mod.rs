@@ -169,6 +169,11 @@ pub trait Compiled: Send + Sync {
     /// See [`Program::clean_up`](crate::Program::clean_up).
     fn clean_up(&self, _files: &Arc<Files>) {}
 
+    /// Whether it has the [optimiser's](crate::optimise) fast versions.
+    fn is_optimised(&self) -> bool {
+        false
+    }
+
     /// Creates an instance before its unit is known.
     ///
     /// # Errors

@@ -22,6 +22,7 @@ use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError, 
 use crate::float_mode;
 use crate::info::ModuleInfo;
 use crate::instrument::{COUNTER_EXPORT, NanRule, Options, START_EXPORT};
+use crate::optimise::{self, FAST, GUARD_EXPORT};
 use crate::progress::Progress;
 use crate::unit::{Outcome, Status, Unit};
 use crate::wasi::functions::host_functions;
@@ -102,8 +103,10 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
         .wasm_relaxed_simd(true)
         .relaxed_simd_deterministic(true)
         .wasm_exceptions(true)
-        // Disable the features that the profile rejects.
-        .wasm_tail_call(false)
+        // Only the optimiser writes these: the profile rejects tail calls, and instrumentation drops custom sections.
+        .wasm_tail_call(kind == EngineKind::Wasmtime)
+        .wasm_branch_hinting(kind == EngineKind::Wasmtime)
+        // Disable the other features that the profile rejects.
         .wasm_function_references(false)
         .wasm_gc(false)
         .wasm_multi_memory(false)
@@ -164,6 +167,9 @@ impl Engine for Wasmtime {
     fn fingerprint(&self) -> String {
         let mut hasher = Fingerprint(blake3::Hasher::new());
         self.compiler.precompile_compatibility_hash().hash(&mut hasher);
+        if self.kind == EngineKind::Wasmtime {
+            hasher.write(optimise::fingerprint().as_bytes());
+        }
         format!("{} {}", self.kind, hasher.0.finalize().to_hex())
     }
 
@@ -296,16 +302,32 @@ impl Compiled for Program {
         listener: Option<Listener>,
         folder: Option<Folder>,
     ) -> Result<Outcome, MachineError> {
-        with_guest_stack(|| match &self.recycler {
-            Some(recycler) => recycler.run(
-                || self.prepare(files),
-                |instance| {
-                    instance.files = files.clone();
-                    instance.run_with(unit, listener, folder)
-                },
-            ),
-            None => self.prepare(files)?.run_with(unit, listener, folder),
+        // A listener could not take back what a discarded run has told it.
+        let is_fast = listener.is_none() && self.is_optimised();
+        let copy = folder.as_ref().filter(|_| is_fast).map(Folder::duplicate);
+        with_guest_stack(|| {
+            let mut is_inexact = false;
+            let run = |instance: &mut Instance| {
+                (instance.files, instance.is_fast) = (files.clone(), is_fast);
+                let outcome = instance.run_with(unit, listener, folder);
+                is_inexact = instance.is_inexact;
+                outcome
+            };
+            let outcome = match &self.recycler {
+                Some(recycler) => recycler.run(|| self.prepare(files), run),
+                None => self.prepare(files).and_then(|mut instance| run(&mut instance)),
+            }?;
+            if !is_inexact {
+                return Ok(outcome);
+            }
+            // Frees the first run's memory.
+            self.clean_up(files);
+            self.prepare(files)?.run_with(unit, None, copy)
         })
+    }
+
+    fn is_optimised(&self) -> bool {
+        self.instance.module().get_export(GUARD_EXPORT).is_some()
     }
 
     fn clean_up(&self, files: &Arc<Files>) {
@@ -359,7 +381,16 @@ impl Compiled for Program {
         let (kind, entry) = (self.kind, self.entry.clone());
         match store.data_mut().run.take_failure() {
             Some(failure) => Err(failure),
-            None => Ok(Instance { kind, entry, store, unused: Some(instance), files: files.clone(), interrupt }),
+            None => Ok(Instance {
+                kind,
+                entry,
+                store,
+                unused: Some(instance),
+                files: files.clone(),
+                interrupt,
+                is_fast: false,
+                is_inexact: false,
+            }),
         }
     }
 }
@@ -390,6 +421,10 @@ pub struct Instance {
     unused: Option<Result<wasmtime::Instance, End>>,
     files: Arc<Files>,
     interrupt: Interrupt,
+    /// Whether the unit runs the optimiser's fast versions.
+    is_fast: bool,
+    /// Whether that run has trapped, so that its outcome must be discarded.
+    is_inexact: bool,
 }
 
 impl Instance {
@@ -445,6 +480,9 @@ impl Instance {
         }
         counter.set(&mut store, Val::I64(at_start)).map_err(engine_failed)?;
         store.data_mut().counter = Some(counter);
+        if let Some(guard) = instance.get_global(&mut store, GUARD_EXPORT).filter(|_| self.is_fast) {
+            guard.set(&mut store, Val::I64(FAST)).map_err(engine_failed)?;
+        }
 
         let (mut result, exports) = match self.entry {
             Entry::Command => (Ok(()), &[START_EXPORT, "_start"][..]),
@@ -459,6 +497,8 @@ impl Instance {
             }
         }
         let left = counter.get(&mut store).i64().unwrap_or(-1);
+        // The counter is exact wherever the host stops the program, and negative fuel decides the outcome by itself.
+        self.is_inexact = self.is_fast && left >= 0 && result.as_ref().is_err_and(|error| !error.is::<Stopped>());
         Ok((end(result, store.data_mut()), left))
     }
 }

@@ -11,7 +11,7 @@ pub(super) const STACK_BITS: u32 = 17;
 /// Mask of the stack units.
 pub(super) const STACK_MASK: i64 = (1 << STACK_BITS) - 1;
 /// At least one of these bits is set if either limit is exceeded.
-pub(super) const BEYOND: i64 = i64::MIN | BEYOND_STACK;
+pub(crate) const BEYOND: i64 = i64::MIN | BEYOND_STACK;
 const BEYOND_STACK: i64 = 1 << (STACK_BITS - 1);
 
 const _: () = assert!(STACK_MAX + 1 == BEYOND_STACK.cast_unsigned() && FUEL_MAX << STACK_BITS < 1 << 63);

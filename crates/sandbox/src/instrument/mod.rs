@@ -21,6 +21,7 @@ mod plan;
 mod webs;
 mod wrappers;
 
+pub(crate) use counter::BEYOND;
 pub use counter::{fuel_of, set_fuel, stack_of, with_fuel};
 
 use crate::info::ModuleInfo;

@@ -164,7 +164,7 @@ impl Host {
     }
 
     /// Borrows the output and the log written so far.
-    pub(crate) fn written(&self) -> (&[u8], &[u8]) {
+    pub fn written(&self) -> (&[u8], &[u8]) {
         (&self.output, &self.log)
     }
 

@@ -133,7 +133,8 @@ impl Guest {
         self.instance.get_global(&mut self.store, name)?.get(&mut self.store).i64()
     }
 
-    fn set(&mut self, name: &str, value: i64) {
+    /// Sets an exported global, if there is one.
+    pub fn set(&mut self, name: &str, value: i64) {
         if let Some(global) = self.instance.get_global(&mut self.store, name) {
             global.set(&mut self.store, Val::I64(value)).expect("counters are mutable");
         }

@@ -21,9 +21,10 @@ const WATCHED_MAX: usize = 16 << 20;
 
 /// Answers a write to `/dev/kdf`, given the fuel that is left. It returns the price and the key, which is empty if the
 /// request is invalid or too expensive, or `None` if this machine fails.
-pub type Derive = Box<dyn FnMut(&[u8], u64) -> Option<(u64, Vec<u8>)> + Send>;
+pub type Derive = Arc<dyn Fn(&[u8], u64) -> Option<(u64, Vec<u8>)> + Send + Sync>;
 
 /// The inputs of an application's run, other than its files and its unit.
+#[derive(Clone)]
 pub struct AppInputs {
     /// The time of the last start-up, in nanoseconds since 1970.
     pub start_time: u64,
@@ -52,6 +53,7 @@ impl Kept {
     }
 }
 
+#[derive(Clone)]
 pub(in crate::wasi) struct App {
     pub(in crate::wasi) inputs: AppInputs,
     /// The entries of the state follow this many of the version.

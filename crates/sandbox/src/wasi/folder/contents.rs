@@ -1,7 +1,7 @@
 //! The bytes of a folder's files: chunks that are loaded on first use, and the pages that the unit wrote over them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use noria_crypto::B256;
 
@@ -22,14 +22,20 @@ pub(super) struct Chunks {
     pub(super) manifest: Arc<Manifest>,
     /// Set when a chunk is unusable. The unit then stops and has no result.
     pub(super) failure: Option<MachineError>,
-    reader: ChunkReader,
+    reader: Arc<Mutex<ChunkReader>>,
     /// The most recently used chunk comes first.
     cache: VecDeque<(B256, Vec<u8>)>,
 }
 
 impl Chunks {
     pub(super) fn new(manifest: Manifest, reader: ChunkReader) -> Self {
+        let reader = Arc::new(Mutex::new(reader));
         Self { manifest: Arc::new(manifest), failure: None, reader, cache: VecDeque::new() }
+    }
+
+    /// The same chunks, none of which has been read.
+    pub(super) fn duplicate(&self) -> Self {
+        Self { manifest: self.manifest.clone(), failure: None, reader: self.reader.clone(), cache: VecDeque::new() }
     }
 
     /// Borrows the bytes of an entry from `offset` to the end of their chunk.
@@ -42,8 +48,8 @@ impl Chunks {
         } else {
             let size = chunk_bytes.min(entry.size - (offset - within));
             meter.charge(price::chunk(size))?;
-            let Some(bytes) = (self.reader)(&id).filter(|bytes| bytes.len() as u64 == size && blob_id(bytes) == id)
-            else {
+            let bytes = self.reader.lock().ok().and_then(|mut reader| reader(&id));
+            let Some(bytes) = bytes.filter(|bytes| bytes.len() as u64 == size && blob_id(bytes) == id) else {
                 self.failure = Some(MachineError::Chunk(id));
                 return Err(Stop::Trap);
             };

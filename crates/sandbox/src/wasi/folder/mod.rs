@@ -81,6 +81,11 @@ impl Folder {
         self.id
     }
 
+    /// A second folder with the same contents, for a run that may be repeated. Neither may have been mounted.
+    pub(crate) fn duplicate(&self) -> Self {
+        Self { chunks: self.chunks.duplicate(), app: self.app.clone(), ..*self }
+    }
+
     /// The fuel that a unit pays before it starts.
     pub(crate) fn price(&self, program: &Files) -> u64 {
         let nodes = program.node_count() + self.chunks.manifest.nodes;
