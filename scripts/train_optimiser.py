@@ -10,10 +10,12 @@ import sys
 import tempfile
 from pathlib import Path
 
+from noria.hosting.worker import runtime_module
 from noria.work.functions import SCIENCE, capture
 from noria.work.runtimes import installed
 
 ROOT = Path(__file__).parents[1]
+TRAIN = ROOT / "target/release/examples/train"
 
 
 def numbers():
@@ -249,9 +251,11 @@ def main():
         inputs = [Path(folder, str(number)) for number in range(len(archives))]
         for path, archive in zip(inputs, archives, strict=True):
             path.write_bytes(archive)
-        profile = subprocess.check_output(
-            [ROOT / "target/release/examples/train", installed(name).path, *inputs]
-        )
+        profile = subprocess.check_output([TRAIN, installed(name).path, *inputs])
+        if name == "python":
+            # The copy for hosted applications has the same functions. Without inputs, this prints its hash.
+            inputs[0].write_bytes(runtime_module())
+            profile = subprocess.check_output([TRAIN, inputs[0]]) + profile
     (ROOT / f"crates/sandbox/src/optimise/{name}.profile").write_bytes(profile)
 
 

@@ -359,3 +359,12 @@ async def test_a_machine_s_faults_are_errors_and_the_next_run_succeeds(small: Ru
     await small.close()
     with pytest.raises(MachineFailure, match="closed"):
         await site.send("0")
+
+
+async def test_a_request_that_traps_is_repeated_from_the_same_image_and_files(site: Site) -> None:
+    await site.deploy("put('/tmp/kept', 'image')")
+    await site.ask("put('note', 'state')")
+    code = "put('note', '!', 'a');put('/tmp/kept', '!', 'a');"
+    trapped = await site.send(code + "os.write(2, (get('note') + get('/tmp/kept')).encode());os.abort()")
+    assert (trapped.status, trapped.log) == (Status.FAILED, b"state!image!")
+    assert await site.ask("get('note'), get('/tmp/kept')") == ("state", "image")

@@ -40,6 +40,12 @@ _ADDED: Final = b"\x04turn\x00\x39\x0ahost_alloc\x00\xfb\x28"
 """The pinned module's exports, and its functions 57 and 5243."""
 
 
+def runtime_module() -> bytes:
+    """Return a copy of the pinned Python that also exports ``turn`` and ``host_alloc``."""
+    old, new = bytes((7, 1 + len(_EXPORTS), 2)), bytes((7, 1 + len(_EXPORTS + _ADDED), 4))
+    return installed().path.read_bytes().replace(old + _EXPORTS, new + _EXPORTS + _ADDED, 1)
+
+
 @dataclass(slots=True)
 class _App:
     version: Folder
@@ -73,11 +79,8 @@ class _Worker(process.Worker):
         return Folder.parse(self.fetch(b"", root), bytes_max=STATE_BYTES_MAX)
 
     def runtime(self) -> _core.Program:
-        """Return a copy of the pinned Python that also exports ``turn`` and ``host_alloc``."""
         if self.python is None:
-            old, new = bytes((7, 1 + len(_EXPORTS), 2)), bytes((7, 1 + len(_EXPORTS + _ADDED), 4))
-            module = installed().path.read_bytes().replace(old + _EXPORTS, new + _EXPORTS + _ADDED, 1)
-            self.python = self.compile(module, "")
+            self.python = self.compile(runtime_module(), "")
         return self.python
 
     def run(self, request: Frame) -> Frame:

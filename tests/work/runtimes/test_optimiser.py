@@ -3,6 +3,7 @@
 import pytest
 
 from noria._core import Sandbox
+from noria.hosting.worker import runtime_module
 from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture
@@ -53,6 +54,11 @@ def nest(depth):
 
 def test_the_profile_belongs_to_the_pinned_runtime(programs):
     assert [program.is_optimised for program in programs] == [True, False]
+
+
+@pytest.mark.long
+def test_the_profile_also_serves_hosted_applications():
+    assert Sandbox(compiled_folder()).load(runtime_module()).is_optimised
 
 
 def test_a_trap_in_fast_code_has_its_exact_fuel(programs):

@@ -85,6 +85,11 @@ impl Recycler {
         }
     }
 
+    /// Frees what the last unit has left.
+    pub(super) fn discard(&self) {
+        self.exchange(None);
+    }
+
     /// Returns what was kept, if this program ran last.
     #[expect(clippy::option_option, reason = "a program that ran last may have nothing kept")]
     fn exchange(&self, kept: Option<Kept>) -> Option<Option<Kept>> {

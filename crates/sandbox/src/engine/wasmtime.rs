@@ -316,12 +316,12 @@ impl Compiled for Program {
             let outcome = match &self.recycler {
                 Some(recycler) => recycler.run(|| self.prepare(files), run),
                 None => self.prepare(files).and_then(|mut instance| run(&mut instance)),
-            }?;
-            if !is_inexact {
-                return Ok(outcome);
+            };
+            // Inlining enlarges frames, so a native stack overflow also needs the exact versions.
+            if !is_inexact || !matches!(outcome, Ok(_) | Err(MachineError::Stack)) {
+                return outcome;
             }
-            // Frees the first run's memory.
-            self.clean_up(files);
+            self.recycler.iter().for_each(Recycler::discard);
             self.prepare(files)?.run_with(unit, None, copy)
         })
     }

@@ -34,11 +34,11 @@ const VERSION: u32 = 1;
 /// The profiles of the pinned runtimes. No other program is optimised, so a stranger's code never reaches this module.
 const PROFILES: [&str; 2] = [include_str!("python.profile"), include_str!("python-science.profile")];
 
-/// The profile that was recorded for exactly this instrumented module.
+/// The profile that has the hash of this instrumented module in one of its first lines.
 #[must_use]
 pub fn profile_of(module: &[u8]) -> Option<&'static str> {
     let hash = blake3::hash(module).to_hex();
-    PROFILES.into_iter().find_map(|profile| profile.strip_prefix(hash.as_str()))
+    PROFILES.into_iter().find(|profile| profile.lines().any(|line| line == hash.as_str()))
 }
 
 /// Identifies everything besides the module that the generated code depends on.
