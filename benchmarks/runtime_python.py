@@ -56,7 +56,9 @@ with open(sys.argv[1], "rb") as file:
 began = time.perf_counter()
 Sandbox(sys.argv[2]).load(module)
 usage = resource.getrusage(resource.RUSAGE_SELF)
-print(time.perf_counter() - began, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
+# `ru_maxrss` would include the parent's memory.
+peak = int(open("/proc/self/status").read().split("VmHWM:")[1].split()[0])
+print(time.perf_counter() - began, usage.ru_utime + usage.ru_stime, peak / 1024)
 """
 START: Final = """
 import sys, time
