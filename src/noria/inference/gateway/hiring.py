@@ -61,7 +61,7 @@ async def open_model_job(
     Raises
     ------
     ValueError
-        If `named` is no list of addresses.
+        If `named` is not a list of addresses.
     NoMiners
         If no miner offers the model. No money is locked then.
     JobError, ChainAccessError, JournalError
