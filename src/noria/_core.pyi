@@ -791,7 +791,7 @@ class Program:
         manifest is a `ValueError`, and so is a folder with ``job_key`` or ``on_output``.
         """
     def clean_up(self) -> None:
-        """Restore the pages of the last unit and prepare the next instance, while nobody waits for an answer.
+        """Restore the pages of the last unit and prepare the next instance. Call it after sending the answer.
 
         From the first call on, a unit returns before that work. If the caller omits a call, the next unit does it.
         """

@@ -375,7 +375,7 @@ impl Program {
         self.compiled.as_ref().is_some_and(|compiled| compiled.is_optimised())
     }
 
-    /// Restores the pages of the last unit and prepares the next instance, while nobody waits for an answer.
+    /// Restores the pages of the last unit and prepares the next instance. Call it after sending the answer.
     ///
     /// From the first call on, a unit returns before that work. If the caller omits a call, the next unit does it.
     pub fn clean_up(&self) {

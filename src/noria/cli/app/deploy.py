@@ -256,7 +256,7 @@ async def _install(
         warn(f"the application has changed these files, so its state hides yours: {', '.join(hidden)}")
     record, hosts = await now.lease.read(), len(confirmed.head.members)
     if not (url := await address_of(now.access, record.name)):
-        note("this node is no gateway: start one with `noria node --gateway 8088`, or use `noria app get`")
+        note("this node has no gateway: start one with `noria node --gateway 8088`, or use `noria app get`")
     summary = f"version {update.number}, {'three' if hosts == 3 else 'two'} hosts, {paid_for(record)}"
     fields = {"url": url, "version": update.number, "uploaded_bytes": owner.uploaded, "hidden": hidden}
     show(json_output, f"{url or record.name}   {summary}\n{dates(record)}", **money_fields(record), **fields)
