@@ -18,6 +18,7 @@ pub mod precompiles;
 pub mod proven;
 pub mod recorder;
 pub mod replay;
+mod reuse;
 pub mod simulate;
 pub mod snapshot;
 pub mod spec;

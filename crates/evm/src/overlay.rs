@@ -164,6 +164,11 @@ impl<S: StateSource> Overlay<S> {
         }
     }
 
+    /// The backing data. A replacement must hold the same state.
+    pub(crate) fn source(&mut self) -> &mut S {
+        &mut self.source
+    }
+
     fn load(&mut self, address: Address) -> Result<&mut CachedAccount, StoreError> {
         match self.accounts.entry(address) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),

@@ -67,7 +67,7 @@ impl Draft {
 
 /// An immutable view of the store for one execution.
 pub struct Snapshot {
-    reader: Reader,
+    reader: Option<Reader>,
     codes: Arc<CodeCache>,
     upstream: Option<Arc<Upstream>>,
     /// Unstored blocks on top of the store.
@@ -77,7 +77,17 @@ pub struct Snapshot {
 impl Snapshot {
     /// Combines a reader with the shared code cache.
     pub fn new(reader: Reader, codes: Arc<CodeCache>, upstream: Option<Arc<Upstream>>) -> Self {
-        Self { reader, codes, upstream, draft: None }
+        Self { reader: Some(reader), codes, upstream, draft: None }
+    }
+
+    /// Ends the read transaction, which keeps the store open and its old pages in use. No read may follow.
+    pub(crate) fn release(&mut self) {
+        self.reader = None;
+    }
+
+    /// Whether both come from one opening of a store, which has its own code cache.
+    pub(crate) fn same_store(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.codes, &other.codes)
     }
 }
 
@@ -85,15 +95,15 @@ impl Deref for Snapshot {
     type Target = Reader;
 
     fn deref(&self) -> &Reader {
-        &self.reader
+        self.reader.as_ref().expect("a released snapshot is never read")
     }
 }
 
 impl NodeSource for Snapshot {
     fn node(&self, id: NodeId) -> Result<&[u8], StateError> {
         match &self.draft {
-            Some(draft) => draft.nodes.node(id).or_else(|_| self.reader.node(id)),
-            None => self.reader.node(id),
+            Some(draft) => draft.nodes.node(id).or_else(|_| self.deref().node(id)),
+            None => self.deref().node(id),
         }
     }
 }
@@ -103,7 +113,7 @@ impl StateSource for Snapshot {
         if let Some(code) = self.codes.get(hash) {
             return Ok(Some(code));
         }
-        let Some(code) = self.reader.code(*hash)?.map(|code| bytecode(Bytes::copy_from_slice(code))) else {
+        let Some(code) = self.deref().code(*hash)?.map(|code| bytecode(Bytes::copy_from_slice(code))) else {
             let drafted = self.draft.as_ref().and_then(|draft| draft.codes.get(hash).cloned());
             return Ok(drafted.or_else(|| self.upstream.as_ref()?.code(hash)));
         };
@@ -115,7 +125,7 @@ impl StateSource for Snapshot {
         if let Some(parent) = self.draft.as_ref().and_then(|draft| draft.parents.get(block)) {
             return Ok(Some(*parent));
         }
-        Ok(self.reader.header(*block)?.filter(|header| header.number > 0).map(|header| header.parent_hash))
+        Ok(self.header(*block)?.filter(|header| header.number > 0).map(|header| header.parent_hash))
     }
 
     fn upstream(&self) -> Option<&Upstream> {

@@ -368,7 +368,7 @@ impl Engine {
         let result = self.read(py, |chain| {
             let request = parse_call(&request)?;
             let overrides = Overrides::parse(state_overrides.as_deref(), block_overrides.as_deref())?;
-            chain.at(hash, |at| call::call(at, &request, overrides, gas_cap))
+            chain.call(hash, &request, overrides, gas_cap)
         })?;
         Ok(CallResult(result))
     }
