@@ -83,6 +83,15 @@ def test_a_job_that_chooses_its_miners_is_private_by_default(options, is_public,
     assert (settings.public, settings.may_grow) == (is_public, may_grow)
 
 
+@pytest.mark.parametrize("miners", [[], (), iter([])])
+@pytest.mark.parametrize(("public", "is_public"), [(None, True), (False, False)])
+def test_an_empty_list_of_miners_draws_them_with_a_warning(miners, public, is_public):
+    with pytest.warns(UserWarning, match="miners lists no address") as caught:
+        settings = settings_of("1 NOR", JobOptions(miners=miners, public=public), warns_of_waits=False)
+    assert (settings.named, settings.miners, settings.public) == ((), 4, is_public)
+    assert ("is public" in str(caught.pop().message)) == is_public
+
+
 TEXT = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
 
 

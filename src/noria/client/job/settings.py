@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -121,6 +122,16 @@ def settings_of(
         raise InvalidOption("deadline", f"must be above 0 seconds from now, not {deadline}")
     if not patience > 0:
         raise InvalidOption("patience", f"must be above 0 seconds, not {patience}")
+    if public is None:
+        # A user who chooses the miners also chooses who sees the inputs.
+        public = rule is None and not named
+    if isinstance(miners, Iterable) and not named:
+        exposure = " and is public: a block may publish its inputs" if public else ""
+        warnings.warn(
+            f"miners lists no address, so the job chooses its own miners{exposure}. "
+            "List the miners that you trust, or leave the option out",
+            stacklevel=3,
+        )
     return JobThreadSettings(
         budget=amount_of("budget", budget),
         node=options.get("node"),
@@ -132,8 +143,7 @@ def settings_of(
         deadline_seconds=deadline,
         runtime=runtime,
         wallet=options.get("wallet"),
-        # A user who chooses the miners also chooses who sees the inputs.
-        public=(rule is None and not named) if public is None else public,
+        public=public,
         developer=_developer_of(developer),
         may_grow=miners is None,
         rule=rule,
