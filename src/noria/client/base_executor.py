@@ -10,8 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.client.estimates.local import Estimate
-from noria.client.estimates.network import NetworkEstimate
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.job.corrections import Corrections, Corrector, Origin
@@ -20,6 +18,7 @@ from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.warnings import CallRetried, ResultsCorrected, SimulatedEnclaves, warn_of_job
+from noria.client.job.warnings import UnitsWithoutWeight as UnitsWithoutWeight
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.returned_objects import second_input
@@ -35,6 +34,9 @@ from noria.work.sealing import JobKey
 if TYPE_CHECKING:
     from rich.console import Console
 
+    from noria.client.estimates.local import Estimate
+    from noria.client.estimates.network import NetworkEstimate
+
 FUEL_LIMIT_LONG: Final = FUEL_MAX
 """Highest fuel limit for calls that exceed their first limits; equals `LocalExecutor`'s default."""
 WINDOW: Final = 512
@@ -47,10 +49,6 @@ NO_FUTURES: Final = (
     "with audit, a future cannot be an argument, because a correction of its value would come too late: "
     "leave out audit, so that replicas check each result first"
 )
-
-
-class UnitsWithoutWeight(UserWarning):
-    """Before the fork ``wages``, calls earn miners no weight: too much fuel or input, or an own program."""
 
 
 class BaseExecutor:
@@ -257,6 +255,8 @@ class BaseExecutor:
 
     def priced(self, local: Estimate) -> NetworkEstimate:
         """Add this job's price, verification and workers to the measurements of a sample."""
+        from noria.client.estimates.network import NetworkEstimate
+
         policy = self.job_thread.policy_for(
             self._fuel_limit or round(local.fuel.most), local.input_bytes, local.has_folder
         )

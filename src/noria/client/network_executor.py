@@ -18,23 +18,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent import futures
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
 
-from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight
+# Python refuses this exit hook once the main thread has ended, when another may still create an executor.
+import noria.client.job.exit  # noqa: F401
 from noria.client.calls import CALL_EACH, PreparedFunction
-from noria.client.estimates.network import NetworkEstimate
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
-from noria.client.job.corrections import Origin
-from noria.client.job.inputs import JobInputs
-from noria.client.job.settings import JobOptions, amount_of, settings_of
+from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.labels import call_label, chunk_label
-from noria.client.local_executor import LocalExecutor
 from noria.client.maps.apart import CALL_APART
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import each_result
-from noria.client.maps.map_chunks import MapChunks
 from noria.client.maps.mapping import Group, check_arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
@@ -44,9 +40,7 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
-from noria.market.requester.status import JobView
 from noria.market.requester.timeouts import PATIENCE_SECONDS
-from noria.market.requester.units import Part
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
@@ -56,6 +50,11 @@ from noria.work.ids import ProgramId
 from noria.work.runtimes import Runtime
 from noria.work.sealing import rounded_fuel
 from noria.work.workers import Outcome
+
+if TYPE_CHECKING:
+    from noria.client.estimates.network import NetworkEstimate
+    from noria.market.requester.status import JobView
+    from noria.market.requester.units import Part
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -98,7 +97,7 @@ class Executor(futures.Executor):
         Highest price per fuel: ``"0.01 gwei"``, or wei as an integer. Defaults to 8 times the floor price.
     miners
         Number of miners to draw, or addresses of miners to hire directly. By default the job draws four, and
-        up to 16 while calls wait for busy miners.
+        up to 16 while calls wait for busy miners. An empty list draws miners too, with a warning.
     deadline
         Seconds from now after which any account may close the job.
     patience
@@ -175,6 +174,11 @@ class Executor(futures.Executor):
         output: AnyPath | None = None,
         trust_results: bool = False,
     ) -> None:
+        # Only a process that creates an executor loads the code of jobs.
+        from noria.client.base_executor import BaseExecutor
+        from noria.client.job.inputs import JobInputs
+        from noria.client.job.settings import JobOptions, settings_of
+
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
         self._streams = RandomStreams(seed, is_sealed=confidential is not None)
@@ -288,6 +292,10 @@ class Executor(futures.Executor):
         ValueError
             If a size is below 1.
         """
+        from noria.client.base_executor import WINDOW
+        from noria.client.job.corrections import Origin
+        from noria.client.maps.map_chunks import MapChunks
+
         self._base.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
@@ -428,6 +436,9 @@ class Executor(futures.Executor):
         Exception
             Any exception from ``fn``, unless `compare` is set.
         """
+        from noria.client.base_executor import FUEL_LIMIT_LONG
+        from noria.client.local_executor import LocalExecutor
+
         limit = self._fuel_limit or FUEL_LIMIT_LONG
         runtime = self._runtime or self._choice.name
         with LocalExecutor(
@@ -454,4 +465,6 @@ class Executor(futures.Executor):
         JobError, ChainAccessError
             If the balance is too low or the job is not open.
         """
+        from noria.client.job.settings import amount_of
+
         self._job_thread.top_up(amount_of("amount", amount))

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.market.requester.errors import UnitRefused
-from noria.market.requester.units import WorkUnit
-from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
     from noria.client.receipt_files import JobReceipt
+    from noria.market.requester.units import WorkUnit
+    from noria.market.requester.verification.verified_result import VerifiedResult
 
 T = TypeVar("T")
 

@@ -64,6 +64,8 @@ def is_wanted(console: Console) -> bool:
 
 def console_for(progress: bool | None) -> Console | None:
     """Return the console for the progress bar; None if no bar should be shown."""
+    if progress is False:
+        return None
     from rich.console import Console
 
     console = Console(stderr=True)

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
 
 from noria.client.errors import UnitFailed
-from noria.client.estimates.value_difference import first_mismatch
 from noria.client.maps.chunks import Arguments, ChunkFuture
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture, outcome_of
 from noria.client.returned_objects import Conclusion
@@ -215,6 +214,8 @@ class Corrector:
 
 
 def _differ(before: Ending, after: Ending) -> bool:
+    from noria.client.estimates.value_difference import first_mismatch
+
     try:
         return first_mismatch(before, after) is not None
     except Exception:

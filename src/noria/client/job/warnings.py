@@ -39,6 +39,10 @@ class NotCovered(UserWarning):
     """The court cannot punish a lie in some units, so audits would not deter it."""
 
 
+class UnitsWithoutWeight(UserWarning):
+    """Before the fork ``wages``, calls earn miners no weight: too much fuel or input, or an own program."""
+
+
 class CallRetried(UserWarning):
     """A paid attempt ran out of fuel, and the call runs again with a higher limit."""
 

@@ -6,9 +6,10 @@ import statistics
 from collections import deque
 from collections.abc import Callable, Hashable
 from math import inf
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from noria.market.requester.status import Explanation
+if TYPE_CHECKING:
+    from noria.market.requester.status import Explanation
 
 PATIENCE_SECONDS: Final = 300.0
 NOTICE_SECONDS: Final = 20.0
