@@ -1,6 +1,6 @@
 """Latency and throughput of a local market, compared with Dask, Ray and a process pool.
 
-    python -m benchmarks.market [--quick] [--record] [--only latency|peers|long|start]
+    python -m benchmarks.market [--quick] [--record] [--only latency|peers|long|start|cpu]
 
 The network has two miners with one worker each, so all executors use the same two cores. Dask and Ray neither
 sandbox functions nor verify results. `make bench` installs them; the benchmark skips them if they are
@@ -274,7 +274,7 @@ def main() -> None:
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
-    parser.add_argument("--only", choices=("latency", "peers", "long", "start"))
+    parser.add_argument("--only", choices=("latency", "peers", "long", "start", "cpu"))
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
 
@@ -286,6 +286,14 @@ def main() -> None:
         if arguments.only:
             return
     share = 20 if arguments.quick else 1
+    if arguments.only in (None, "cpu"):
+        from benchmarks.unit_costs import measure_costs
+
+        with network(WORKERS) as folder:
+            costs = measure_costs(folder, 1_000 // share, 1 if arguments.quick else 5)
+        publish("market-cpu", [costs], [], record=arguments.record)
+        if arguments.only:
+            return
     tables = []
     if arguments.only in (None, "latency"):
         tables.append(
