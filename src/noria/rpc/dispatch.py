@@ -133,9 +133,7 @@ class Dispatcher:
         except (msgspec.MsgspecError, *_PARSE_FAILURES):
             return None
         call = self._prepare(request, context)
-        if isinstance(call, _Refused) or call.id is None:
-            return None
-        return self._begin(call, context)
+        return self._begin(call, context) if type(call) is _Call and call.id is not None else None
 
     # -- one request
 

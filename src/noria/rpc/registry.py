@@ -9,6 +9,7 @@ from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Raw
+from msgspec.structs import astuple
 
 from noria.rpc.errors import ParamError, RpcError, invalid_params
 from noria.rpc.params import Codec, Schema, json_object
@@ -59,7 +60,7 @@ class Method:
         if not self._required and bytes(params) in (b"", b"null", b"[]"):
             return tuple(param.default for param in self.params)
         try:
-            wires = msgspec.structs.astuple(self._decoder.decode(params))
+            wires = astuple(self._decoder.decode(params))
         except (msgspec.MsgspecError, UnicodeDecodeError):
             raise self._explain(bytes(params)) from None
         values = []

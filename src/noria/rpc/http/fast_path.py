@@ -33,8 +33,8 @@ class _Turn:
 
     def _answer(self) -> None:
         waiting, self._waiting = self._waiting, []
-        answers = [head.answer(body) for _, head, body in waiting]
-        for (connection, _, _), answer in zip(waiting, answers, strict=True):
+        answered = [(connection, head.answer(body)) for connection, head, body in waiting]
+        for connection, answer in answered:
             connection.finish(answer)
 
 
@@ -56,7 +56,7 @@ class ShortCutProtocol(BoundedHttpProtocol):
         """Keep the transport for writes that need no buffer."""
         super().connection_made(transport)
         assert isinstance(self.transport, CorkedTransport)
-        self._corked, self._write_now = self.transport, transport.write
+        self._corked, self._direct = self.transport, transport
 
     def data_received(self, data: bytes) -> None:
         """Queue a request with a repeated head for the end of this turn, or else parse the data."""
@@ -87,13 +87,13 @@ class ShortCutProtocol(BoundedHttpProtocol):
             return
         request, later, self._request, self._later = self._request, self._later, None, b""
         assert request is not None
-        if self._corked.is_closing():
+        if self._direct.is_closing():
             return
         if later:
             self.flow.resume_reading()
         is_free = not self.flow.write_paused and self._corked.is_flushed()
         if answer is not None and len(answer) <= _ANSWER_BYTES_MAX and is_free:
-            self._write_now(_RESPONSE % (len(answer), answer))
+            self._direct.write(_RESPONSE % (len(answer), answer))
             self._answered_at = self.loop.time()
         else:
             usual, self.app_state = self.app_state, with_answer(self.app_state, answer)

@@ -62,7 +62,5 @@ class RepeatedHead:
         """Return the body if `data` is exactly one request with this head."""
         if len(data) > REQUEST_BYTES_MAX or not data.startswith(self._before):
             return None
-        digits_start = len(self._before)
-        digits_end = data.find(self._after, digits_start)
-        body = data[digits_end + len(self._after) :]
-        return body if digits_end >= 0 and data[digits_start:digits_end] == b"%d" % len(body) else None
+        digits, after, body = data[len(self._before) :].partition(self._after)
+        return body if after and digits == b"%d" % len(body) else None
