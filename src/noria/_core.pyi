@@ -737,6 +737,17 @@ class ModelContext:
     def step(self, tokens: Sequence[int], last: int) -> bytes:
         """Return the bytes that ``noria.model_step`` would write, or raise `ValueError`."""
 
+@final
+class PromptCache:
+    """Keys and values of the latest texts, for `Program.with_prompt_cache`. All models share ``bytes_max``."""
+
+    def __new__(cls, bytes_max: int) -> PromptCache: ...
+    @property
+    def size_bytes(self) -> int: ...
+    @property
+    def reused_tokens(self) -> int:
+        """The number of tokens that units have taken from it."""
+
 def model_kernels() -> list[str]:
     """Return the names of the integer kernels that this processor can run."""
 
@@ -770,6 +781,8 @@ class Program:
     @property
     def context_bytes(self) -> int:
         """The memory of its model's largest context; 0 without a model."""
+    def with_prompt_cache(self, cache: PromptCache, requester: bytes) -> Program:
+        """Return a copy whose units reuse the beginnings of this requester's texts, with the same output and fuel."""
     def run(
         self,
         input: bytes,
@@ -1168,8 +1181,10 @@ class ModelImport:
         """Return the GGUF name, rows and columns of each required tensor."""
     def convert(self, read: Callable[[str], tuple[str, bytes]]) -> bytes:
         """Return the model blob."""
+    def write(self, read: Callable[[str], tuple[str, bytes]], write: Callable[[bytes], object]) -> None:
+        """Pass the model blob to ``write`` in parts of about 8 MiB."""
     def float_losses(self, read: Callable[[str], tuple[str, bytes]], tokens: list[int]) -> list[float]:
         """Return the unconverted model's loss, in nats, for each token after the first."""
 
-def model_losses(blob: bytes, tokens: list[int]) -> list[float]:
+def model_losses(blob: bytes | PathLike[str], tokens: list[int]) -> list[float]:
     """Return a model blob's loss, in nats, for each token after the first, or raise `ValueError`."""

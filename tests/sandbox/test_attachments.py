@@ -23,7 +23,7 @@ def raw_section(data):
 
 def test_the_section_has_a_fixed_layout_and_reaches_its_limits():
     assert attach(b"", [Attachment("a", ID, 258)]) == raw_section(b"\1a" + ID + b"\2\1\0\0\0\0\0\0")
-    blobs = [Attachment("model", ID, 1 << 31), Attachment("x" * 255, ID, 64 << 20)]
+    blobs = [Attachment("model", ID, 1 << 33), Attachment("x" * 255, ID, 64 << 20)]
     blobs += [Attachment(f"file-{number}.txt", ID, 0) for number in range(14)]
     assert attachments(attach(STEPS, blobs)) == blobs
 
@@ -35,7 +35,7 @@ def test_the_section_has_a_fixed_layout_and_reaches_its_limits():
         (raw_section(b"") * 2, "twice"),
         *[(attach(b"", [Attachment(bad, ID, 0)]), "file name") for bad in ("", "..", "a/b", "é", "\n")],
         (attach(b"", [Attachment("model", ID, 0)] * 2), "two blobs"),
-        (attach(b"", [Attachment("model", ID, 2**31 + 1)]), "limits"),
+        (attach(b"", [Attachment("model", ID, 2**33 + 1)]), "limits"),
         (attach(b"", [Attachment("a", ID, 64 << 20), Attachment("b", ID, 1)]), "limits"),
         (attach(b"", [Attachment(str(number), ID, 0) for number in range(17)]), "limits"),
     ],

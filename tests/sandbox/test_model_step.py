@@ -5,9 +5,11 @@ import struct
 
 import pytest
 
-from noria._core import BlobMissing, ModelContext, ModelPlan
+from noria._core import BlobMissing, InvalidProgram, ModelContext, ModelPlan
+from noria.inference.models.store import ModelStore
 from noria.work.ids import blob_id
-from tests.work.model_modules import BEST, MEMORY, STEPS, TOKENS, steps, with_blobs
+from tests.tiny_model import install_tiny
+from tests.work.model_modules import BEST, MEMORY, STEPS, TOKENS, scores_command, steps, with_blobs
 
 MUCH = 1 << 40
 
@@ -90,3 +92,25 @@ def test_an_unpaid_step_never_reaches_the_weights(sandboxes, tiny_model, tmp_pat
         assert (outcome.status, outcome.fuel) == (2, needed - 1)
         with pytest.raises(BlobMissing, match="changed while it was in use"):
             program.run(given, needed)
+
+
+def test_all_scores_cost_as_much_as_the_best_and_include_them(sandboxes, tmp_path):
+    path = install_tiny(ModelStore(tmp_path / "models"), vocab_size=600).model_path
+    source = with_blobs(tmp_path, scores_command(600), model=path.read_bytes())
+    best = list(struct.iter_unpack("<Ii", ModelContext(path).step([5, 599, 7], 1)))
+    calls = [(3, 2, BEST), (513, 2, BEST), (3, 2, MEMORY - 4800), (3, 2, MEMORY - 4799)]
+    for sandbox in sandboxes:
+        program = sandbox.load(source.path.read_bytes(), blobs=tmp_path)
+        done, full, fitting, beyond = (
+            program.run(steps([5, 599, 7], (TOKENS, *each)), MUCH) for each in calls
+        )
+        scores = struct.unpack("<1200i", done.output)[600:]
+        assert sorted(enumerate(scores), key=lambda pair: -pair[1])[:256] == best
+        assert done.fuel - full.fuel == ModelPlan(path).fuel(0, 3, 2)
+        assert (fitting.status, beyond.status) == (0, 1)
+
+
+def test_a_program_without_blobs_cannot_import_all_scores(sandboxes):
+    for sandbox in sandboxes:
+        with pytest.raises(InvalidProgram, match=r"does not provide the import noria\.model_scores"):
+            sandbox.load(scores_command(512))

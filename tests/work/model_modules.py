@@ -13,17 +13,18 @@ DROP, STEP = b"\x1a", b"\x10\x02"
 RANDOM = const(TOKENS) + const(8) + b"\x10\x03" + DROP
 
 
-def model_command(body):
-    """Functions 0 to 3 are fd_read, fd_write, model_step and random_get."""
+def model_command(body, *more):
+    """Functions 0 to 3 are fd_read, fd_write, model_step and random_get. `more` names further ones."""
     wasi, code = name("wasi_snapshot_preview1"), b"\0" + body + b"\x0b"
     imports = [wasi + name("fd_read"), wasi + name("fd_write"), name("noria") + name("model_step")]
+    further = [name("noria") + name(each) + b"\0\x01" for each in more]
     return (
         b"\0asm\x01\0\0\0"
         + section(1, b"\x60\0\0", b"\x60\x04\x7f\x7f\x7f\x7f\x01\x7f", b"\x60\x02\x7f\x7f\x01\x7f")
-        + section(2, *(each + b"\0\x01" for each in imports), wasi + name("random_get") + b"\0\x02")
+        + section(2, *(each + b"\0\x01" for each in imports), wasi + name("random_get") + b"\0\x02", *further)
         + section(3, b"\0")
         + section(5, b"\0" + leb(MEMORY >> 16))
-        + section(7, name("memory") + b"\x02\0", name("_start") + b"\0\x04")
+        + section(7, name("memory") + b"\x02\0", name("_start") + bytes([0, 4 + len(more)]))
         + section(10, leb(len(code)) + code)
     )
 
@@ -42,6 +43,15 @@ STEPS = model_command(
     + b"\x0c\0\x0b"
 )  # fmt: skip
 """Makes the calls that `steps` encodes. After each it writes the result and the pairs at `BEST`."""
+
+
+def scores_command(vocabulary):
+    """Makes one call that `steps` encodes, to model_scores, and writes the scores at `BEST`."""
+    call = b"".join(const(at) + LOAD for at in (32, 36, 40, 44)) + b"\x10\x04" + DROP
+    write = transfer(1, BEST, const(40) + LOAD + const(4 * vocabulary) + b"\x6c")
+    return model_command(
+        transfer(0, TOKENS, const(4096)) + transfer(0, 32, const(16)) + call + write, "model_scores"
+    )
 
 
 def steps(tokens, *calls):

@@ -11,6 +11,8 @@ pub const ROTARY_BITS: u32 = 14;
 pub const INPUT_MAX: u32 = 2047;
 /// The largest magnitude of a quantised weight, key or value.
 pub const WEIGHT_MAX: u32 = 127;
+/// The largest magnitude of a query or key in the second format. Two signed bytes hold it.
+pub const WIDE_MAX: u32 = 257 * WEIGHT_MAX;
 
 #[inline(always)]
 pub fn round(value: i64, bits: u32) -> i64 {
@@ -69,7 +71,7 @@ impl Quantiser {
         for value in values {
             peak = value.unsigned_abs().max(peak);
         }
-        let bits = 20 + peak.ilog2();
+        let bits = (30 - limit.ilog2()).min(20) + peak.ilog2();
         Self { peak, multiplier: ((u64::from(limit) << bits) / u64::from(peak)) as i32, bits }
     }
 

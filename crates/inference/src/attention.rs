@@ -1,11 +1,11 @@
 //! Attention. The cache stores keys and values as blocks of weights, so the matrix kernels compute both products.
 
-use crate::StepError;
-use crate::arithmetic::{Factor, INPUT_MAX, Quantiser, WEIGHT_MAX, exponential};
-use crate::kernel::{BLOCK_BYTES, Block, COLUMNS, ROWS, offset};
+use crate::arithmetic::{Factor, INPUT_MAX, Quantiser, WEIGHT_MAX, WIDE_MAX, exponential, round};
+use crate::kernel::{BLOCK_BYTES, Block, COLUMNS, ROWS, Sums, offset};
 use crate::matrix::{Batch, Runner};
-use crate::memory::grown;
+use crate::memory::{copied, grown};
 use crate::tables::LOG2_E;
+use crate::{Format, StepError};
 
 /// So many queries share one pass over the cache.
 const QUERIES: usize = 24;
@@ -17,8 +17,8 @@ const LIFT: u32 = 1 << 31;
 /// The keys and values of one key head.
 #[derive(Clone, Default)]
 pub struct Cache {
-    /// A row per position.
-    keys: Vec<Block>,
+    /// A row per position, for the low and the high bytes. The first format has no high bytes.
+    keys: [Vec<Block>; 2],
     /// A column per position, and a list of blocks for every 16 rows.
     values: Vec<Vec<Block>>,
     key_peaks: Vec<u32>,
@@ -26,15 +26,31 @@ pub struct Cache {
 }
 
 impl Cache {
+    /// Copies the first positions.
+    pub fn beginning(&self, length: usize) -> Result<Self, StepError> {
+        let (tiles, all_tiles) = (length.div_ceil(ROWS), self.key_peaks.len() / ROWS);
+        let [low, high] = self.keys.each_ref().map(|blocks| copied(&blocks[..blocks.len() / all_tiles * tiles]));
+        let values = self.values.iter().map(|blocks| copied(&blocks[..length.div_ceil(COLUMNS)]));
+        Ok(Self {
+            keys: [low?, high?],
+            values: values.collect::<Result<_, _>>()?,
+            key_peaks: copied(&self.key_peaks[..tiles * ROWS])?,
+            value_peaks: copied(&self.value_peaks[..tiles * ROWS])?,
+        })
+    }
+
     #[inline(always)]
-    pub fn store(&mut self, position: usize, key: &[i32], value: &[i32]) -> Result<(), StepError> {
+    pub fn store(&mut self, format: Format, position: usize, key: &[i32], value: &[i32]) -> Result<(), StepError> {
         let (tile, blocks) = (position / ROWS, key.len() / COLUMNS);
-        let quantiser = Quantiser::new(key, WEIGHT_MAX);
+        let quantiser = Quantiser::new(key, if format == Format::First { WEIGHT_MAX } else { WIDE_MAX });
         grown(&mut self.key_peaks, (tile + 1) * ROWS, 0)?[position] = quantiser.peak;
-        let keys = &mut grown(&mut self.keys, (tile + 1) * blocks, UNUSED)?[tile * blocks..];
-        for (block, part) in keys.iter_mut().zip(key.chunks_exact(COLUMNS)) {
-            for (column, key) in part.iter().enumerate() {
-                block[offset(position % ROWS, column)] = quantiser.apply(*key) as u8;
+        for (byte, keys) in self.keys.iter_mut().enumerate().take(format.key_bytes()) {
+            let keys = &mut grown(keys, (tile + 1) * blocks, UNUSED)?[tile * blocks..];
+            for (block, part) in keys.iter_mut().zip(key.chunks_exact(COLUMNS)) {
+                for (column, key) in part.iter().enumerate() {
+                    // The low byte is signed, so the high one is rounded.
+                    block[offset(position % ROWS, column)] = round(quantiser.apply(*key).into(), 8 * byte as u32) as u8;
+                }
             }
         }
         let quantiser = Quantiser::new(value, WEIGHT_MAX);
@@ -87,19 +103,25 @@ impl Attention {
     #[inline(always)]
     fn score(&mut self, runner: Runner, cache: &Cache, queries: &[Query], length: usize) -> Result<(), StepError> {
         let (size, tiles) = (queries[0].values.len(), length.div_ceil(ROWS));
-        self.batch.quantise(queries.iter().map(|query| &*query.values), size)?;
-        let divisor = (u128::from(((size as u64) << 48).isqrt()) * u128::from(INPUT_MAX * WEIGHT_MAX)) << 16;
+        let [low, high] = &cache.keys;
+        let (query_max, key_max) = if high.is_empty() { (INPUT_MAX, WEIGHT_MAX) } else { (WIDE_MAX, WIDE_MAX) };
+        self.batch.quantise(queries.iter().map(|query| &*query.values), size, query_max)?;
+        let divisor = (u128::from(((size as u64) << 48).isqrt()) * u128::from(query_max * key_max)) << 16;
         let mut factors = [Factor::default(); QUERIES];
         for (factor, peak) in factors.iter_mut().zip(&self.batch.peaks) {
             *factor = Factor::ratio(u128::from(*peak) * LOG2_E, divisor);
         }
         let (scores, _) = grown(&mut self.scores, queries.len() * tiles * ROWS, 0)?.as_chunks_mut::<ROWS>();
-        let keys = cache.keys.chunks_exact(size / COLUMNS).zip(cache.key_peaks.as_chunks::<ROWS>().0);
+        let (mut high, mut high_sums) = (high.chunks_exact(size / COLUMNS), [Sums::ZERO; QUERIES]);
+        let keys = low.chunks_exact(size / COLUMNS).zip(cache.key_peaks.as_chunks::<ROWS>().0);
         for (tile, (blocks, peaks)) in keys.take(tiles).enumerate() {
+            if let Some(blocks) = high.next() {
+                high_sums[..queries.len()].copy_from_slice(self.batch.multiply(runner.kernel, blocks).0);
+            }
             let (sums, _) = self.batch.multiply(runner.kernel, blocks);
             for (index, (sums, factor)) in sums.iter().zip(&factors).enumerate() {
                 for (row, score) in scores[index * tiles + tile].iter_mut().enumerate() {
-                    *score = factor.apply(sums.0[row], peaks[row]);
+                    *score = factor.apply(sums.0[row] + 256 * high_sums[index].0[row], peaks[row]);
                 }
             }
         }

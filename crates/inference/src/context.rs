@@ -1,10 +1,11 @@
 //! The forward pass over a growing text.
 
-use crate::arithmetic::{gated, normalise, rotate};
+use crate::arithmetic::{INPUT_MAX, gated, normalise, rotate};
 use crate::attention::{Attention, Cache, Query};
 use crate::kernel::ROWS;
 use crate::matrix::{Batch, Runner};
-use crate::memory::grown;
+use crate::memory::{copied, grown};
+use crate::plan::HEAD_SIZE_MAX;
 use crate::{Kernel, Model, Operator, Prices, StepError, Tensor};
 
 /// So many tokens share one pass over the weights. This bounds the buffers and changes no result.
@@ -12,10 +13,10 @@ const BATCH: usize = 64;
 
 /// The tokens that a model has read. It allocates memory only in steps.
 pub struct Context {
-    model: Model,
+    pub(crate) model: Model,
     prices: Prices,
     kernel: Kernel,
-    state: State,
+    pub(crate) state: State,
 }
 
 impl Context {
@@ -28,7 +29,7 @@ impl Context {
     }
 
     pub fn len(&self) -> usize {
-        self.state.length
+        self.state.tokens.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -64,9 +65,9 @@ impl Context {
         let runner = Runner { kernel: self.kernel, interrupted };
         // A failure drops the half-updated state.
         let mut state = std::mem::take(&mut self.state);
-        let first_scored = state.length + tokens.len() - last;
+        let first_scored = state.tokens.len() + tokens.len() - last;
         for tokens in tokens.chunks(BATCH) {
-            let unscored = first_scored.saturating_sub(state.length).min(tokens.len());
+            let unscored = first_scored.saturating_sub(state.tokens.len()).min(tokens.len());
             runner.kernel.run(
                 #[inline(always)]
                 || state.pass(&self.model, runner, tokens, unscored, scores),
@@ -78,8 +79,8 @@ impl Context {
 }
 
 #[derive(Default)]
-struct State {
-    length: usize,
+pub(crate) struct State {
+    pub tokens: Vec<u32>,
     /// By operator and key head.
     caches: Vec<Vec<Cache>>,
     /// The residual stream of the current batch.
@@ -91,6 +92,13 @@ struct State {
 }
 
 impl State {
+    /// Returns the state after the first tokens, of which there must be at least one.
+    pub fn beginning(&self, length: usize) -> Result<Self, StepError> {
+        let caches = self.caches.iter().map(|heads| heads.iter().map(|cache| cache.beginning(length)).collect());
+        let (tokens, caches) = (copied(&self.tokens[..length])?, caches.collect::<Result<_, _>>()?);
+        Ok(Self { tokens, caches, ..Self::default() })
+    }
+
     #[inline(always)]
     fn pass(
         &mut self,
@@ -123,7 +131,7 @@ impl State {
                 *value = value.saturating_add(*change);
             }
         }
-        self.length += tokens.len();
+        self.tokens.extend(tokens);
         if unscored < tokens.len() {
             self.stream.drain(..unscored * plan.width);
             self.normalise(model, Tensor::OutputNorm)?;
@@ -144,7 +152,7 @@ impl State {
         for (values, output) in self.stream.chunks_exact(plan.width).zip(normal.chunks_exact_mut(plan.width)) {
             normalise(values, gains, plan.epsilon, output);
         }
-        self.batch.quantise(normal.chunks_exact(plan.width), plan.width)
+        self.batch.quantise(normal.chunks_exact(plan.width), plan.width, INPUT_MAX)
     }
 
     /// Replaces the batch with the hidden values of a feed-forward operator.
@@ -156,7 +164,7 @@ impl State {
         for (gate, up) in gates.iter_mut().zip(ups) {
             *gate = gated(*gate, *up);
         }
-        self.batch.quantise(gates.chunks_exact(hidden), hidden)
+        self.batch.quantise(gates.chunks_exact(hidden), hidden, INPUT_MAX)
     }
 
     /// Replaces the batch with the results of all heads.
@@ -169,20 +177,29 @@ impl State {
         heads: usize,
         key_heads: usize,
     ) -> Result<(), StepError> {
-        let (size, group) = (model.plan().head_size, heads / key_heads);
+        let (format, size, group) = (model.plan().format, model.plan().head_size, heads / key_heads);
         let [queries, keys, values] = &mut self.buffers;
         let queries = model.matrix(Tensor::Query(index)).multiply(runner, &mut self.batch, queries)?;
         let keys = model.matrix(Tensor::Key(index)).multiply(runner, &mut self.batch, keys)?;
         let values = model.matrix(Tensor::Value(index)).multiply(runner, &mut self.batch, values)?;
+        if format.has_biases() {
+            add_biases(queries, model.bytes(Tensor::QueryBias(index)));
+            add_biases(keys, model.bytes(Tensor::KeyBias(index)));
+            add_biases(values, model.bytes(Tensor::ValueBias(index)));
+        }
+        if format.has_head_norms() {
+            normalise_heads(queries, model, Tensor::QueryNorm(index));
+            normalise_heads(keys, model, Tensor::KeyNorm(index));
+        }
         let rotary = model.bytes(Tensor::Rotary);
         let caches = &mut grown(&mut self.caches, index + 1, Vec::new())?[index];
         for (key_head, cache) in grown(caches, key_heads, Cache::default())?.iter_mut().enumerate() {
             let mut sharing = Vec::new();
             for (token, queries) in queries.chunks_exact_mut(heads * size).enumerate() {
-                let (position, start) = (self.length + token, (token * key_heads + key_head) * size);
+                let (position, start) = (self.tokens.len() + token, (token * key_heads + key_head) * size);
                 let (key, angles) = (&mut keys[start..][..size], &rotary[2 * size * position..]);
                 rotate(key, angles);
-                cache.store(position, key, &values[start..][..size])?;
+                cache.store(format, position, key, &values[start..][..size])?;
                 for values in queries[key_head * group * size..].chunks_exact_mut(size).take(group) {
                     rotate(values, angles);
                     sharing.push(Query { values, length: position + 1 });
@@ -190,6 +207,26 @@ impl State {
             }
             self.attention.attend(runner, cache, &mut sharing)?;
         }
-        self.batch.quantise(queries.chunks_exact(heads * size), heads * size)
+        self.batch.quantise(queries.chunks_exact(heads * size), heads * size, INPUT_MAX)
+    }
+}
+
+#[inline(always)]
+fn add_biases(vectors: &mut [i32], biases: &[u8]) {
+    let (biases, _) = biases.as_chunks();
+    for vector in vectors.chunks_exact_mut(biases.len()) {
+        for (value, bias) in vector.iter_mut().zip(biases) {
+            *value = value.saturating_add(i32::from_le_bytes(*bias));
+        }
+    }
+}
+
+#[inline(always)]
+fn normalise_heads(heads: &mut [i32], model: &Model, gains: Tensor) {
+    let (plan, gains) = (model.plan(), model.bytes(gains));
+    let normal = &mut [0; HEAD_SIZE_MAX][..plan.head_size];
+    for head in heads.chunks_exact_mut(plan.head_size) {
+        normalise(head, gains, plan.epsilon, normal);
+        head.copy_from_slice(normal);
     }
 }

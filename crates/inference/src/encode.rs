@@ -1,42 +1,46 @@
 //! Quantises a model. It uses only operations that IEEE 754 defines exactly, so every machine writes the same blob.
 
-use crate::arithmetic::{Factor, GAIN_BITS, INPUT_MAX, ROTARY_BITS, WEIGHT_MAX};
+use crate::arithmetic::{Factor, INPUT_MAX, ROTARY_BITS, WEIGHT_MAX};
 use crate::kernel::{BLOCK_BYTES, COLUMNS, ROWS, offset};
 use crate::matrix::{FACTOR_BYTES, tile_bytes};
 use crate::{InvalidModel, Plan, Tensor};
 
 /// The largest factor allows a little more.
 const MAGNITUDE_MAX: f32 = 4000.0;
+const PART_BYTES: usize = 8 << 20;
 
-/// Returns a model's blob. `values` supplies each of [`Plan::tensors`] once, row by row.
+/// Passes a model's blob to `write` in parts. `values` supplies each of [`Plan::tensors`] once, row by row.
 pub fn encode<E: From<InvalidModel>>(
     plan: &Plan,
     mut values: impl FnMut(Tensor) -> Result<Vec<f32>, E>,
-) -> Result<Vec<u8>, E> {
+    mut write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     plan.check()?;
-    let (mut blob, size) = (Vec::new(), plan.blob_bytes());
-    blob.try_reserve_exact(size)
-        .map_err(|_| InvalidModel(format!("the model's {size} bytes do not fit into memory; use a smaller model")))?;
-    plan.write(&mut blob);
+    let mut part = Vec::new();
+    plan.write(&mut part);
     for (tensor, rows, columns) in plan.tensors() {
         let values = values(tensor)?;
         check(tensor, &values, rows * columns)?;
         let fixed = |bits: u32| values.iter().map(move |value| nearest(f64::from(*value) * f64::from(1 << bits)));
-        match tensor {
-            Tensor::Rotary => blob.extend(fixed(ROTARY_BITS).flat_map(|value| (value as i16).to_le_bytes())),
-            Tensor::Norm(_) | Tensor::OutputNorm => blob.extend(fixed(GAIN_BITS).flat_map(i32::to_le_bytes)),
-            _ => {
-                for tile in values.chunks(ROWS * columns) {
-                    let start = blob.len();
-                    blob.resize(start + tile_bytes(columns), 0);
-                    for (row, values) in tile.chunks(columns).enumerate() {
-                        write_row(values, row, &mut blob[start..]);
-                    }
+        if tensor == Tensor::Rotary {
+            part.extend(fixed(ROTARY_BITS).flat_map(|value| (value as i16).to_le_bytes()));
+        } else if let Some(bits) = tensor.vector_bits() {
+            part.extend(fixed(bits).flat_map(i32::to_le_bytes));
+        } else {
+            for tile in values.chunks(ROWS * columns) {
+                if part.len() >= PART_BYTES {
+                    write(&part)?;
+                    part.clear();
+                }
+                let start = part.len();
+                part.resize(start + tile_bytes(columns), 0);
+                for (row, values) in tile.chunks(columns).enumerate() {
+                    write_row(values, row, &mut part[start..]);
                 }
             }
         }
     }
-    Ok(blob)
+    write(&part)
 }
 
 fn check(tensor: Tensor, values: &[f32], expected: usize) -> Result<(), InvalidModel> {

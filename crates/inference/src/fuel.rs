@@ -48,12 +48,13 @@ impl Plan {
                 token += product(rows, columns);
             }
         }
+        let pair = self.head_size * (self.format.key_bytes() + 1) / 2 + SOFTMAX;
         Prices {
             step: step as u64,
             token: token as u64,
             output: (self.vocabulary * self.width) as u64,
             scored: (product(self.vocabulary, self.width) + RANKING) as u64,
-            attended: self.heads().map(|(heads, _)| (heads * (self.head_size + SOFTMAX)) as u64).sum(),
+            attended: self.heads().map(|(heads, _)| (heads * pair) as u64).sum(),
         }
     }
 }

@@ -15,6 +15,7 @@ mod matrix;
 mod memory;
 mod model;
 mod plan;
+mod prompt_cache;
 mod ranking;
 mod tables;
 
@@ -24,5 +25,6 @@ pub use error::{InvalidModel, StepError};
 pub use fuel::Prices;
 pub use kernel::Kernel;
 pub use model::Model;
-pub use plan::{CACHE_BYTES_MAX, CONTEXT_MAX, MAGIC, MODEL_BYTES_MAX, Operator, PLAN_BYTES_MAX, Plan, Tensor};
+pub use plan::{CACHE_BYTES_MAX, CONTEXT_MAX, Format, MAGIC, MODEL_BYTES_MAX, Operator, PLAN_BYTES_MAX, Plan, Tensor};
+pub use prompt_cache::PromptCache;
 pub use ranking::{BEST, Candidate, best};

@@ -40,10 +40,11 @@ impl Batch {
         &mut self,
         vectors: impl ExactSizeIterator<Item = &'a [i32]>,
         columns: usize,
+        limit: u32,
     ) -> Result<(), StepError> {
         self.reshape(vectors.len(), columns)?;
         for (index, vector) in vectors.enumerate() {
-            let quantiser = Quantiser::new(vector, INPUT_MAX);
+            let quantiser = Quantiser::new(vector, limit);
             self.peaks.push(quantiser.peak);
             self.set(index, vector, |value| quantiser.apply(value));
         }

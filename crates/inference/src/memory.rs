@@ -13,3 +13,10 @@ pub fn grown<T: Clone>(buffer: &mut Vec<T>, length: usize, item: T) -> Result<&m
     }
     Ok(&mut buffer[..length])
 }
+
+pub fn copied<T: Clone>(items: &[T]) -> Result<Vec<T>, StepError> {
+    let mut copy = Vec::new();
+    copy.try_reserve_exact(items.len()).map_err(|_| StepError::OutOfMemory)?;
+    copy.extend_from_slice(items);
+    Ok(copy)
+}

@@ -42,6 +42,11 @@ impl Model {
         &self.0.plan
     }
 
+    /// Whether both come from one call of [`load`](Self::load).
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub(crate) fn bytes(&self, tensor: Tensor) -> &[u8] {
         &(*self.0.blob).as_ref()[self.0.tensors[&tensor].0.clone()]
     }

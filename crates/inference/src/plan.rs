@@ -2,20 +2,46 @@
 
 use std::ops::RangeInclusive;
 
+use crate::arithmetic::{FRACTION_BITS, GAIN_BITS};
 use crate::kernel::{BLOCK_BYTES, COLUMNS, ROWS};
 use crate::{BEST, InvalidModel, matrix};
 
 pub const MAGIC: &[u8; 8] = b"noriamdl";
-pub const MODEL_BYTES_MAX: usize = 1 << 31;
+pub const MODEL_BYTES_MAX: usize = 1 << 33;
 pub const CACHE_BYTES_MAX: usize = 1 << 30;
 pub const CONTEXT_MAX: usize = 1 << 17;
 /// [`Plan::read`] needs no more of a blob than this.
 pub const PLAN_BYTES_MAX: usize = plan_bytes(OPERATORS_MAX);
-const HEAD_SIZE_MAX: usize = 256;
-const VERSION: usize = 1;
+pub(crate) const HEAD_SIZE_MAX: usize = 256;
 const VOCABULARY_MAX: usize = 1 << 20;
 const WIDTH_MAX: usize = 1 << 16;
 const OPERATORS_MAX: usize = 512;
+
+/// The version of a blob, and the parts of attention that it adds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    First,
+    /// Queries and keys have 16 bits, because a bias or gain can make one of their values far larger than the rest.
+    Second {
+        biases: bool,
+        head_norms: bool,
+    },
+}
+
+impl Format {
+    pub(crate) fn has_biases(self) -> bool {
+        matches!(self, Self::Second { biases: true, .. })
+    }
+
+    pub(crate) fn has_head_norms(self) -> bool {
+        matches!(self, Self::Second { head_norms: true, .. })
+    }
+
+    /// The bytes of each value of a cached key.
+    pub(crate) fn key_bytes(self) -> usize {
+        if self == Self::First { 1 } else { 2 }
+    }
+}
 
 /// Normalises the residual stream, transforms it, and adds the result to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +64,11 @@ pub enum Tensor {
     Value(usize),
     /// The output matrix of attention.
     Mix(usize),
+    QueryBias(usize),
+    KeyBias(usize),
+    ValueBias(usize),
+    QueryNorm(usize),
+    KeyNorm(usize),
     Gate(usize),
     Up(usize),
     Down(usize),
@@ -46,10 +77,19 @@ pub enum Tensor {
 }
 
 impl Tensor {
+    /// The fraction bits of a tensor that is a vector of `i32`.
+    pub(crate) fn vector_bits(self) -> Option<u32> {
+        match self {
+            Self::Norm(_) | Self::QueryNorm(_) | Self::KeyNorm(_) | Self::OutputNorm => Some(GAIN_BITS),
+            Self::QueryBias(_) | Self::KeyBias(_) | Self::ValueBias(_) => Some(FRACTION_BITS),
+            _ => None,
+        }
+    }
+
     pub(crate) fn bytes(self, rows: usize, columns: usize) -> usize {
         match self {
             Self::Rotary => 2 * rows * columns,
-            Self::Norm(_) | Self::OutputNorm => 4 * columns,
+            _ if self.vector_bits().is_some() => 4 * columns,
             _ => rows.div_ceil(ROWS) * matrix::tile_bytes(columns),
         }
     }
@@ -58,6 +98,7 @@ impl Tensor {
 /// The shape of a model. Sizes and prices are defined only for a plan that passes [`Plan::check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
+    pub format: Format,
     pub vocabulary: usize,
     /// Values per token in the residual stream.
     pub width: usize,
@@ -76,11 +117,14 @@ impl Plan {
         let Some(mut rest) = blob.strip_prefix(MAGIC) else {
             return Err(InvalidModel("this is not a Noria model; convert it with `noria model import`".into()));
         };
-        let [version, vocabulary, width, head_size, context_max, epsilon, tied, count] = take(&mut rest)?;
-        if version != VERSION {
-            return Err(InvalidModel(format!("the model has format {version}, not {VERSION}; update Noria")));
-        }
-        require("flag for a tied output", tied, 0..=1, 1)?;
+        let [version, vocabulary, width, head_size, context_max, epsilon, flags, count] = take(&mut rest)?;
+        let [tied, biases, head_norms] = [1, 2, 4].map(|flag| flags & flag != 0);
+        let (format, flags_max) = match version {
+            1 => (Format::First, 1),
+            2 => (Format::Second { biases, head_norms }, 7),
+            _ => return Err(InvalidModel(format!("the model has format {version}, not 1 or 2; update Noria"))),
+        };
+        require("field of flags", flags, 0..=flags_max, 1)?;
         require("number of operators", count, 1..=OPERATORS_MAX, 1)?;
         let operators = (0..count).map(|_| match take(&mut rest)? {
             [1, heads, key_heads] => Ok(Operator::Attention { heads, key_heads }),
@@ -88,15 +132,18 @@ impl Plan {
             other => Err(InvalidModel(format!("the model has the unknown operator {other:?}; import it again"))),
         });
         let operators = operators.collect::<Result<_, _>>()?;
-        let plan =
-            Self { vocabulary, width, head_size, context_max, epsilon: epsilon as u32, tied: tied == 1, operators };
+        let plan = Self { format, vocabulary, width, head_size, context_max, epsilon: epsilon as u32, tied, operators };
         plan.check()?;
         Ok(plan)
     }
 
     pub(crate) fn write(&self, blob: &mut Vec<u8>) {
-        let shape = [VERSION, self.vocabulary, self.width, self.head_size, self.context_max];
-        let settings = [self.epsilon as usize, self.tied.into(), self.operators.len()];
+        let (version, flags) = match self.format {
+            Format::First => (1, 0),
+            Format::Second { biases, head_norms } => (2, 2 * usize::from(biases) + 4 * usize::from(head_norms)),
+        };
+        let shape = [version, self.vocabulary, self.width, self.head_size, self.context_max];
+        let settings = [self.epsilon as usize, flags + usize::from(self.tied), self.operators.len()];
         let operators = self.operators.iter().flat_map(|operator| match *operator {
             Operator::Attention { heads, key_heads } => [1, heads, key_heads],
             Operator::FeedForward { hidden } => [2, hidden, 0],
@@ -123,7 +170,8 @@ impl Plan {
                 Operator::FeedForward { hidden } => require("hidden width", hidden, COLUMNS..=WIDTH_MAX, COLUMNS)?,
             }
         }
-        require("size in bytes", self.blob_bytes(), 0..=MODEL_BYTES_MAX, 1)?;
+        let bytes_max = if self.format == Format::First { 1 << 31 } else { MODEL_BYTES_MAX };
+        require("size in bytes", self.blob_bytes(), 0..=bytes_max, 1)?;
         let cache = self.cache_bytes_per_token() * self.context_max.next_multiple_of(COLUMNS);
         require("cache size in bytes", cache, 0..=CACHE_BYTES_MAX, 1)
     }
@@ -136,12 +184,21 @@ impl Plan {
         for (index, operator) in self.operators.iter().enumerate() {
             all.push((Norm(index), 1, width));
             match *operator {
-                Operator::Attention { heads, key_heads } => all.extend([
-                    (Query(index), heads * self.head_size, width),
-                    (Key(index), key_heads * self.head_size, width),
-                    (Value(index), key_heads * self.head_size, width),
-                    (Mix(index), width, heads * self.head_size),
-                ]),
+                Operator::Attention { heads, key_heads } => {
+                    let (queries, keys) = (heads * self.head_size, key_heads * self.head_size);
+                    all.extend([(Query(index), queries, width), (Key(index), keys, width)]);
+                    all.extend([(Value(index), keys, width), (Mix(index), width, queries)]);
+                    if self.format.has_biases() {
+                        all.extend([
+                            (QueryBias(index), 1, queries),
+                            (KeyBias(index), 1, keys),
+                            (ValueBias(index), 1, keys),
+                        ]);
+                    }
+                    if self.format.has_head_norms() {
+                        all.extend([QueryNorm(index), KeyNorm(index)].map(|gains| (gains, 1, self.head_size)));
+                    }
+                }
                 Operator::FeedForward { hidden } => {
                     all.extend([(Gate(index), hidden, width), (Up(index), hidden, width), (Down(index), width, hidden)])
                 }
@@ -164,8 +221,9 @@ impl Plan {
 
     /// The memory for one token's keys and values. The cache grows by 32 tokens at a time.
     pub fn cache_bytes_per_token(&self) -> usize {
-        let head_bytes = self.head_size * BLOCK_BYTES / (ROWS * COLUMNS) + size_of::<u32>();
-        self.heads().map(|(_, key_heads)| 2 * key_heads * head_bytes).sum()
+        let bytes = (self.format.key_bytes() + 1) * self.head_size;
+        let head_bytes = bytes * BLOCK_BYTES / (ROWS * COLUMNS) + 2 * size_of::<u32>();
+        self.heads().map(|(_, key_heads)| key_heads * head_bytes).sum()
     }
 
     /// The heads and key heads of each attention operator.

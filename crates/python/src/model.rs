@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use noria_inference::{Context, Kernel, Model, Prices, best};
+use noria_sandbox::prompts::Prompts;
 use noria_sandbox::weights::{Mapping, open_regular};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -15,7 +16,7 @@ fn invalid(error: impl Display) -> PyErr {
     PyValueError::new_err(error.to_string())
 }
 
-fn load(path: &Path) -> PyResult<Model> {
+pub fn load(path: &Path) -> PyResult<Model> {
     Model::load(Mapping::new(open_regular(path)?)?).map_err(invalid)
 }
 
@@ -87,6 +88,28 @@ impl ModelContext {
     }
 }
 
+/// The beginnings of the texts that a process's models have read.
+#[pyclass(frozen, module = "noria._core")]
+pub struct PromptCache(pub Prompts);
+
+#[pymethods]
+impl PromptCache {
+    #[new]
+    fn new(bytes_max: usize) -> Self {
+        Self(Prompts::new(bytes_max))
+    }
+
+    #[getter]
+    fn size_bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    #[getter]
+    fn reused_tokens(&self) -> usize {
+        self.0.reused_tokens()
+    }
+}
+
 #[pyfunction]
 fn model_kernels() -> Vec<&'static str> {
     Kernel::available().into_iter().map(Kernel::name).collect()
@@ -95,5 +118,6 @@ fn model_kernels() -> Vec<&'static str> {
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<ModelPlan>()?;
     module.add_class::<ModelContext>()?;
+    module.add_class::<PromptCache>()?;
     module.add_function(wrap_pyfunction!(model_kernels, module)?)
 }

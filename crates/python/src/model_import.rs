@@ -1,6 +1,7 @@
 //! The conversion of models to integers, and their losses before and after it.
 
 use std::cell::Cell;
+use std::path::PathBuf;
 
 use noria_inference::import::{Encoding, Import, Llama, integer_losses};
 use noria_inference::{InvalidModel, Model, StepError};
@@ -9,7 +10,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
-use crate::convert;
+use crate::model;
 
 /// An exception from the caller's reader, or the engine's error as a `ValueError`.
 struct Failure(PyErr);
@@ -52,6 +53,9 @@ impl ModelImport {
             rotary_base: settings.getattr("rotary_base")?.extract()?,
             tied: settings.getattr("tied")?.extract()?,
             split_pairs: settings.getattr("split_pairs")?.extract()?,
+            biases: settings.getattr("biases")?.extract()?,
+            head_norms: settings.getattr("head_norms")?.extract()?,
+            rotary_divisors: settings.getattr("rotary_divisors")?.extract()?,
         };
         Ok(Self(Import::new(settings).map_err(Failure::from)?))
     }
@@ -70,8 +74,16 @@ impl ModelImport {
         self.0.tensors()
     }
 
-    fn convert<'py>(&self, py: Python<'py>, read: Py<PyAny>) -> Result<Bound<'py, PyBytes>, Failure> {
-        Ok(convert::bytes(py, py.detach(|| self.0.convert(&mut |name| values(&read, name).map_err(Failure)))?))
+    fn convert<'py>(&self, py: Python<'py>, read: Py<PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        let buffer = py.import("io")?.call_method0("BytesIO")?;
+        self.write(py, read, buffer.getattr("write")?.unbind())?;
+        buffer.call_method0("getvalue")
+    }
+
+    fn write(&self, py: Python<'_>, read: Py<PyAny>, write: Py<PyAny>) -> Result<(), Failure> {
+        let write =
+            |part: &[u8]| Python::attach(|py| write.call1(py, (PyBytes::new(py, part),)).map(drop).map_err(Failure));
+        py.detach(|| self.0.convert(&mut |name| values(&read, name).map_err(Failure), write))
     }
 
     fn float_losses(&self, py: Python<'_>, read: Py<PyAny>, tokens: Vec<u32>) -> Result<Vec<f64>, Failure> {
@@ -85,9 +97,18 @@ fn values(read: &Py<PyAny>, name: &str) -> PyResult<Vec<f32>> {
     Ok(Encoding::named(&encoding).ok_or_else(unknown)?.decode(&data))
 }
 
+#[derive(FromPyObject)]
+enum Blob {
+    Bytes(PyBackedBytes),
+    File(PathBuf),
+}
+
 #[pyfunction]
-fn model_losses(py: Python<'_>, blob: PyBackedBytes, tokens: Vec<u32>) -> Result<Vec<f64>, Failure> {
-    let model = Model::load(blob)?;
+fn model_losses(py: Python<'_>, blob: Blob, tokens: Vec<u32>) -> Result<Vec<f64>, Failure> {
+    let model = match blob {
+        Blob::Bytes(bytes) => Model::load(bytes)?,
+        Blob::File(path) => model::load(&path).map_err(Failure)?,
+    };
     py.detach(|| {
         let signal = Cell::new(None);
         let interrupted = || Python::attach(|py| py.check_signals()).map_err(|error| signal.set(Some(error))).is_err();

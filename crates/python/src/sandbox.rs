@@ -17,6 +17,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyDict};
 
+use crate::model::PromptCache;
 use crate::{convert, enclave, errors};
 
 /// The result of a unit.
@@ -50,6 +51,10 @@ impl Program {
     #[getter]
     fn context_bytes(&self) -> usize {
         self.0.context_bytes()
+    }
+
+    fn with_prompt_cache(&self, cache: &PromptCache, requester: &[u8]) -> Self {
+        Self(self.0.with_prompts(cache.0.of(requester)))
     }
 
     #[pyo3(signature = (input, fuel_limit, job_key = None, on_output = None, folder = None, read_chunk = None))]

@@ -96,7 +96,7 @@ fn parse(mut section: &[u8]) -> Result<Vec<Attachment>, LoadError> {
             file_bytes = file_bytes.saturating_add(blob.size);
         }
         if blobs.len() == BLOBS_MAX || blob.size > MODEL_BYTES_MAX as u64 || file_bytes > FILE_BYTES_MAX {
-            return Err(invalid("the limits are 16 blobs, 2 GiB for the model and 64 MiB for all others"));
+            return Err(invalid("the limits are 16 blobs, 8 GiB for the model and 64 MiB for all others"));
         }
         blobs.push(blob);
     }

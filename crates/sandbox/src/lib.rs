@@ -20,6 +20,7 @@ pub mod prices;
 pub mod profile;
 pub mod program;
 pub mod progress;
+pub mod prompts;
 mod scan;
 pub mod snapshot;
 pub mod unit;

@@ -17,6 +17,7 @@ use crate::instrument::{INSTRUMENTER_VERSION, NanRule, Options, instrument_with}
 use crate::optimise::{self, optimise};
 use crate::profile::ProfileError;
 use crate::progress::{Progress, Stage};
+use crate::prompts::Prompts;
 use crate::unit::{Outcome, Status, Unit, folder_program, program_id};
 use crate::wasi::folder::Kept;
 use crate::wasi::{Files, Folder, Function};
@@ -221,7 +222,7 @@ impl Sandbox {
         if instrumented.info.relaxed_simd && options.nan == NanRule::Engine {
             instrumented = instrument_with(&module, Options { nan: NanRule::Injected, ..options })?;
         }
-        check_imports(&instrumented.info)?;
+        check_imports(&instrumented.info, !attachments(&module)?.is_empty())?;
         if instrumented.info.relaxed_simd {
             check_multiply_add()?;
         }
@@ -263,8 +264,11 @@ fn release_free_memory() {
 }
 
 /// Checks that the host provides every import, before the slow compilation. Import types are checked at load.
-fn check_imports(info: &ModuleInfo) -> Result<(), CompileError> {
-    let unknown = info.imports.iter().find(|import| Function::find(&import.module, &import.name).is_none());
+fn check_imports(info: &ModuleInfo, has_blobs: bool) -> Result<(), CompileError> {
+    // Reporters sign the refusal of an uploaded module, so `model_scores` must not make one valid.
+    let is_given = |function| has_blobs || function != Function::ModelScores;
+    let unknown =
+        info.imports.iter().find(|import| !Function::find(&import.module, &import.name).is_some_and(is_given));
     unknown.map_or(Ok(()), |Import { module, name }| {
         Err(CompileError::NotACommand(format!("the host does not provide the import {module}.{name}")))
     })
@@ -313,6 +317,16 @@ impl Program {
     pub fn context_bytes(&self) -> usize {
         let plan = self.files.weights.as_ref().map(|weights| weights.model.plan());
         plan.map_or(0, |plan| plan.context_max * plan.cache_bytes_per_token())
+    }
+
+    /// The same program, whose model reuses the beginnings of earlier texts.
+    #[must_use]
+    pub fn with_prompts(&self, prompts: Prompts) -> Self {
+        let mut files = Files::clone(&self.files);
+        if let Some(weights) = &mut files.weights {
+            weights.prompts = Some(prompts);
+        }
+        Self { id: self.id, compiled: self.compiled.clone(), files: Arc::new(files), image: self.image.clone() }
     }
 
     /// Runs the program on `input` with at most `fuel_limit` fuel.

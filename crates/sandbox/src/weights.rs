@@ -11,6 +11,7 @@ use noria_inference::{InvalidModel, Model};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 use crate::MachineError;
+use crate::prompts::Prompts;
 
 /// Opens a file for reading.
 ///
@@ -76,12 +77,13 @@ fn version(file: &File) -> io::Result<(u64, SystemTime)> {
 #[derive(Clone, Debug)]
 pub(crate) struct Weights {
     pub model: Model,
+    pub prompts: Option<Prompts>,
     origin: Arc<Origin>,
 }
 
 impl Weights {
     pub fn new(mapping: Mapping) -> Result<Self, InvalidModel> {
-        Ok(Self { origin: mapping.origin.clone(), model: Model::load(mapping)? })
+        Ok(Self { origin: mapping.origin.clone(), model: Model::load(mapping)?, prompts: None })
     }
 
     /// Fails if the file was overwritten after its hash was verified, because the mapping shows the new bytes.

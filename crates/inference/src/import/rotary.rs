@@ -1,11 +1,14 @@
 //! Rotary positions without a mathematical library, whose last bits differ between machines.
 
-/// Returns the cosine and sine of `position * base^(-pair / pairs)` for each position and pair. `base` is at least 1.
-pub fn table(base: f32, pairs: usize, positions: usize) -> Vec<f32> {
+/// Returns the cosine and sine of `position * base^(-pair / pairs) / divisor` for each position and pair.
+///
+/// `base` and each pair's divisor are at least 1.
+pub fn table(base: f32, divisors: &[f32], positions: usize) -> Vec<f32> {
+    let pairs = divisors.len();
     let ratio = root(1.0 / f64::from(base), pairs);
     let mut table = vec![[0.0; 2]; positions * pairs];
-    for pair in 0..pairs {
-        let (step_cos, step_sin) = cos_sin(power(ratio, pair));
+    for (pair, divisor) in divisors.iter().enumerate() {
+        let (step_cos, step_sin) = cos_sin(power(ratio, pair) / f64::from(*divisor));
         let (mut cos, mut sin) = (1.0, 0.0);
         // Each turn adds an error near 2^-53. The model keeps 14 bits.
         for entry in table.iter_mut().skip(pair).step_by(pairs) {

@@ -1,6 +1,8 @@
 //! Random models and texts.
 
-use noria_inference::{Context, InvalidModel, Kernel, Model, Operator, Plan, Tensor, encode};
+use noria_inference::{Context, Format, InvalidModel, Kernel, Model, Operator, Plan, Tensor, encode};
+
+pub const SECOND: Format = Format::Second { biases: true, head_norms: true };
 
 /// `count` seeds, times `NORIA_CASES`.
 pub fn seeds(count: u64) -> std::ops::Range<u64> {
@@ -19,12 +21,18 @@ impl Random {
         choices[self.below(choices.len())]
     }
 
-    pub fn plan(&mut self) -> Plan {
+    pub fn format(&mut self) -> Format {
+        let second = Format::Second { biases: self.below(2) == 0, head_norms: self.below(2) == 0 };
+        self.pick(&[Format::First, second, second])
+    }
+
+    pub fn plan(&mut self, format: Format) -> Plan {
         let operators = (0..=self.below(4)).map(|_| match self.below(3) {
             0 => Operator::FeedForward { hidden: self.pick(&[32, 96, 288]) },
             key_heads => Operator::Attention { heads: key_heads * self.pick(&[1, 2, 3, 5]), key_heads },
         });
         Plan {
+            format,
             operators: operators.collect(),
             vocabulary: 256 + self.below(40),
             width: self.pick(&[32, 64, 96]),
@@ -48,9 +56,14 @@ impl Random {
         })
     }
 
-    /// A model with ordinary weights, of which none, some or all are replaced by extreme or random bits.
     pub fn any_blob(&mut self) -> Vec<u8> {
-        let plan = self.plan();
+        let format = self.format();
+        self.blob_in(format)
+    }
+
+    /// A model with ordinary weights, of which none, some or all are replaced by extreme or random bits.
+    fn blob_in(&mut self, format: Format) -> Vec<u8> {
+        let plan = self.plan(format);
         let (mut blob, share) = (self.blob(&plan), self.pick(&[0, 0, 1, 50, 1000]));
         for word in blob[40 + 12 * plan.operators.len()..].as_chunks_mut().0 {
             if self.below(1000) < share {
@@ -64,12 +77,27 @@ impl Random {
 
 pub fn filled(plan: &Plan, mut value: impl FnMut(Tensor) -> f32) -> Vec<u8> {
     let mut sizes = plan.tensors().into_iter().map(|(_, rows, columns)| rows * columns);
-    encode::<InvalidModel>(plan, |tensor| Ok((0..sizes.next().unwrap()).map(|_| value(tensor)).collect())).unwrap()
+    let (values, mut blob) = (|tensor| Ok((0..sizes.next().unwrap()).map(|_| value(tensor)).collect()), Vec::new());
+    let write = |part: &[u8]| {
+        blob.extend(part);
+        Ok(())
+    };
+    encode::<InvalidModel>(plan, values, write).unwrap();
+    blob
 }
 
 pub fn small_plan() -> Plan {
     let operators = vec![Operator::Attention { heads: 2, key_heads: 1 }, Operator::FeedForward { hidden: 32 }];
-    Plan { vocabulary: 256, width: 32, head_size: 32, context_max: 8, epsilon: 0, tied: true, operators }
+    Plan {
+        format: Format::First,
+        vocabulary: 256,
+        width: 32,
+        head_size: 32,
+        context_max: 8,
+        epsilon: 0,
+        tied: true,
+        operators,
+    }
 }
 
 pub fn small_model() -> Model {
@@ -89,15 +117,20 @@ pub fn scores(model: &Model, kernel: Kernel, tokens: &[u32]) -> Vec<Vec<i32>> {
 
 /// Checks the blobs, scores and fuel of fixed cases. A change of them would split miners and clients.
 pub fn check_pinned(kernel: Kernel) {
+    let digests = [Format::First, SECOND].map(|format| digest(kernel, format));
+    assert_eq!(digests, [7_055_413_406_095_916_481, 14_293_610_501_765_409_360], "{}", kernel.name());
+}
+
+fn digest(kernel: Kernel, format: Format) -> u64 {
     let mut digest = 0_u64;
     let mut absorb = |value: u64| digest = (digest.rotate_left(5) ^ value).wrapping_mul(0x0100_0000_01b3);
     for seed in 0..12 {
         let mut random = Random(seed);
-        let model = Model::load(random.any_blob()).unwrap();
+        let model = Model::load(random.blob_in(format)).unwrap();
         let text = random.text(model.plan());
         scores(&model, kernel, &text).concat().into_iter().for_each(|score| absorb(score as u64));
         random.blob(model.plan()).into_iter().for_each(|byte| absorb(byte.into()));
         absorb(model.plan().prices().fuel(5, 3, 2));
     }
-    assert_eq!(digest, 7_055_413_406_095_916_481, "{}", kernel.name());
+    digest
 }

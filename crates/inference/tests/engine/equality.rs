@@ -22,7 +22,7 @@ fn results_are_pinned() {
 
 #[test]
 fn all_kernels_follow_the_specification_on_random_plans() {
-    for mut random in seeds(40).map(Random) {
+    for mut random in seeds(60).map(Random) {
         let blob = random.any_blob();
         let text = random.text(&Plan::read(&blob).unwrap());
         check_all_kernels(blob, &text);

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use noria_inference::Operator::{Attention, FeedForward};
 use noria_inference::{Context, InvalidModel, Kernel, Model, Plan, Prices, StepError, Tensor, encode};
 
-use crate::cases::{Random, scores, seeds, small_model, small_plan, step};
+use crate::cases::{Random, SECOND, scores, seeds, small_model, small_plan, step};
 
 thread_local! {
     static ALLOCATED: Cell<u64> = const { Cell::new(0) };
@@ -56,13 +56,24 @@ fn each_limit_is_enforced_and_named() {
 }
 
 #[test]
+fn only_the_second_format_holds_eight_billion_weights() {
+    let layers = |count| [Attention { heads: 32, key_heads: 8 }, FeedForward { hidden: 12_288 }].repeat(count);
+    let first = Plan { vocabulary: 151_936, width: 4096, head_size: 128, tied: false, ..small_plan() };
+    let second = Plan { format: SECOND, context_max: 8192, operators: layers(36), ..first.clone() };
+    assert_eq!((second.check(), second.weights() / 10_000_000), (Ok(()), 819));
+    for plan in [Plan { operators: layers(5), ..first }, Plan { operators: layers(37), ..second }] {
+        assert!(plan.check().unwrap_err().to_string().starts_with("the model's size in bytes"));
+    }
+}
+
+#[test]
 fn a_blob_with_another_length_magic_version_flag_or_operator_is_refused() {
     let blob = Random(0).blob(&small_plan());
     assert_eq!((Plan::read(&blob), blob.len()), (Ok(small_plan()), small_plan().blob_bytes()));
     for length in (0..200).chain([blob.len() - 1, blob.len() + 1]) {
         assert!(Model::load(blob.repeat(2)[..length].to_vec()).is_err());
     }
-    for (offset, cause) in [(0, "not a Noria"), (8, "format 3"), (32, "tied"), (40, "operator"), (60, "operator")] {
+    for (offset, cause) in [(0, "not a Noria"), (8, "format 3"), (32, "flags"), (40, "operator"), (60, "operator")] {
         let mut changed = blob.clone();
         changed[offset] = 3;
         assert!(Model::load(changed).unwrap_err().to_string().contains(cause));
@@ -94,7 +105,9 @@ fn a_mutated_plan_is_refused_or_runs() {
 fn tensors_that_the_format_cannot_hold_are_refused() {
     for values in [vec![0.0; 8191], vec![f32::NAN; 8192], vec![f32::INFINITY; 8192], vec![-4001.0; 8192]] {
         let supply = |tensor| Ok(if tensor == Tensor::Rotary { vec![0.0; 256] } else { values.clone() });
-        assert!(encode::<InvalidModel>(&small_plan(), supply).unwrap_err().to_string().contains("Embedding"));
+        assert!(
+            encode::<InvalidModel>(&small_plan(), supply, |_| Ok(())).unwrap_err().to_string().contains("Embedding")
+        );
     }
 }
 
@@ -135,12 +148,13 @@ fn a_lack_of_memory_is_an_error() {
 fn steps_allocate_less_than_a_byte_per_fuel() {
     let lopsided = [
         Plan { context_max: 1 << 17, ..small_plan() },
+        Plan { format: SECOND, operators: vec![Attention { heads: 512, key_heads: 512 }], ..small_plan() },
         Plan { vocabulary: 1 << 15, ..small_plan() },
         Plan { operators: vec![Attention { heads: 512, key_heads: 512 }], ..small_plan() },
         Plan { operators: vec![Attention { heads: 512, key_heads: 1 }], ..small_plan() },
         Plan { operators: vec![Attention { heads: 1, key_heads: 1 }; 512], ..small_plan() },
     ];
-    for plan in seeds(20).map(|seed| Random(seed).plan()).chain(lopsided) {
+    for plan in seeds(20).map(|seed| Random(seed).plan(Random(!seed).format())).chain(lopsided) {
         let model = Model::load(Random(0).blob(&Plan { context_max: plan.context_max.max(99), ..plan })).unwrap();
         let (mut context, mut fuel) = (Context::new(&model), 0);
         ALLOCATED.set(0);

@@ -3,6 +3,7 @@
 mod cases;
 mod equality;
 mod limits;
+mod prompt_cache;
 mod specification;
 
 #[path = "../../src/kernel/plain.rs"]

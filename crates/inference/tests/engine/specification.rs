@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use noria_inference::{Operator, Plan, Tensor};
+use noria_inference::{Format, Operator, Plan, Tensor};
 
 type Vector = Vec<i128>;
 type Quantised = (Vector, i128);
@@ -23,7 +23,7 @@ fn times_ratio(x: i128, a: i128, b: i128) -> i128 {
 
 fn quantise(x: &[i128], limit: i128) -> Quantised {
     let peak = x.iter().fold(1, |peak, x| x.abs().max(peak));
-    let bits = 20 + peak.ilog2();
+    let bits = peak.ilog2() + if limit == 32_639 { 16 } else { 20 };
     (x.iter().map(|x| round(x * ((limit << bits) / peak), bits)).collect(), peak)
 }
 
@@ -31,8 +31,8 @@ fn dot(x: &[i128], y: &[i128]) -> i128 {
     x.iter().zip(y).map(|(x, y)| x * y).sum()
 }
 
-fn attend((query, peak): Quantised, cache: &[[Quantised; 2]]) -> Vector {
-    let divisor = ((query.len() as i128) << 48).isqrt() * 2047 * 127 * 65536;
+fn attend((query, peak): Quantised, cache: &[[Quantised; 2]], limits: i128) -> Vector {
+    let divisor = ((query.len() as i128) << 48).isqrt() * limits * 65536;
     let score = |[key, _]: &[Quantised; 2]| times_ratio(dot(&query, &key.0) * key.1, peak * 24_204_406, divisor);
     let highest = cache.iter().map(score).max().unwrap();
     let power = |d: i128| (65535.0 * ((d % 256) as f64 / -256.0).exp2()).round() as i128 >> (d / 256).min(127);
@@ -76,6 +76,17 @@ impl Reader<'_> {
             .collect()
     }
 
+    fn heads(&self, [matrix, biases]: [Tensor; 2], gains: Option<Tensor>, x: &[i128]) -> Vector {
+        let mut heads = self.product(matrix, x);
+        if let Some((biases, ..)) = self.tensors.get(&biases) {
+            for (x, bias) in heads.iter_mut().zip(biases.as_chunks().0) {
+                *x = value(*x + i128::from(i32::from_le_bytes(*bias)), 0);
+            }
+        }
+        let Some(gains) = gains.filter(|gains| self.tensors.contains_key(gains)) else { return heads };
+        heads.chunks(self.plan.head_size).flat_map(|head| self.norm(gains, head)).collect()
+    }
+
     fn rotate(&self, head: &[i128], position: usize) -> Vector {
         let angles = self.tensors[&Tensor::Rotary].0.as_chunks().0[position * head.len()..].chunks(2);
         let turned = head.chunks(2).zip(angles).flat_map(|(x, angle)| {
@@ -93,11 +104,12 @@ pub fn scores(blob: &[u8], tokens: &[u32]) -> Vec<Vec<i32>> {
     let tensors = plan.tensors().into_iter().map(|(tensor, rows, columns)| {
         let size = match tensor {
             Rotary => 2 * rows * columns,
-            Norm(_) | OutputNorm => 4 * columns,
+            _ if rows == 1 => 4 * columns,
             _ => rows.div_ceil(16) * (64 + columns / 32 * 528),
         };
         (tensor, (rest.split_off(..size).unwrap(), rows, columns))
     });
+    let (query_max, key_max) = if plan.format == Format::First { (2047, 127) } else { (32_639, 32_639) };
     let model = Reader { plan, tensors: tensors.collect() };
     let (mut caches, mut all) = (HashMap::<_, Vec<_>>::new(), Vec::new());
     for (position, token) in tokens.iter().enumerate() {
@@ -106,14 +118,19 @@ pub fn scores(blob: &[u8], tokens: &[u32]) -> Vec<Vec<i32>> {
         for (i, operator) in plan.operators.iter().enumerate() {
             let x = model.norm(Norm(i), &stream);
             let change = if let Operator::Attention { heads, key_heads } = operator {
-                let products = [Query(i), Key(i), Value(i)].map(|tensor| model.product(tensor, &x));
+                let products = [
+                    model.heads([Query(i), QueryBias(i)], Some(QueryNorm(i)), &x),
+                    model.heads([Key(i), KeyBias(i)], Some(KeyNorm(i)), &x),
+                    model.heads([Value(i), ValueBias(i)], None, &x),
+                ];
                 let [queries, keys, values] = products.each_ref().map(|product| product.chunks(plan.head_size));
                 for (head, (key, value)) in keys.zip(values).enumerate() {
-                    let entry = [quantise(&model.rotate(key, position), 127), quantise(value, 127)];
+                    let entry = [quantise(&model.rotate(key, position), key_max), quantise(value, 127)];
                     caches.entry((i, head)).or_default().push(entry);
                 }
                 let results = queries.enumerate().flat_map(|(head, query)| {
-                    attend(quantise(&model.rotate(query, position), 2047), &caches[&(i, head * key_heads / heads)])
+                    let query = quantise(&model.rotate(query, position), query_max);
+                    attend(query, &caches[&(i, head * key_heads / heads)], query_max * key_max)
                 });
                 model.product(Mix(i), &results.collect::<Vector>())
             } else {

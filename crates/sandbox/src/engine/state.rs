@@ -114,8 +114,9 @@ impl Run {
         memory: &mut GuestMemory<'_>,
         meter: &mut Meter,
     ) -> Result<i32, Stop> {
-        if let (Function::ModelStep, Some(context)) = (function, &mut self.context) {
-            let length = context.step(std::array::from_fn(|index| arguments[index] as u32), memory, meter);
+        if let (Function::ModelStep | Function::ModelScores, Some(context)) = (function, &mut self.context) {
+            let arguments = std::array::from_fn(|index| arguments[index] as u32);
+            let length = context.step(arguments, function == Function::ModelStep, memory, meter);
             return length.map_err(|failure| match failure {
                 StepFailure::Stop(stop) => stop,
                 StepFailure::Machine(failure) => self.abandon(failure),

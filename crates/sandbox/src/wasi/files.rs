@@ -17,7 +17,7 @@ pub const FILES_MAX: usize = 65_536;
 pub(super) const ROOT: usize = 0;
 
 /// A file or directory. Its inode number is its index in [`Files`] plus one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Node {
     File(Arc<[u8]>),
     Directory { parent: usize, entries: BTreeMap<Box<str>, usize> },
@@ -26,7 +26,7 @@ pub(super) enum Node {
 /// An immutable tree of files below `/`.
 ///
 /// Inodes and listings depend only on names, never on the order in which files were given.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Files {
     nodes: Vec<Node>,
     /// The one file that has no path: only `noria.model_step` reads it.

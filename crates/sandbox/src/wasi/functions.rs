@@ -74,6 +74,7 @@ macro_rules! host_functions {
             GemmF64 "noria" "gemm_f64" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
             GemmF32 "noria" "gemm_f32" (i32, i32, i32, i64, i32, i32, i32, i32) -> i32;
             ModelStep "noria" "model_step" (i32, i32, i32, i32) -> i32;
+            ModelScores "noria" "model_scores" (i32, i32, i32, i32) -> i32;
         }
     };
 }

@@ -261,7 +261,7 @@ impl Host {
             Function::GemmF64 => gemm::<f64>(self.kernel, arguments, memory, meter),
             Function::GemmF32 => gemm::<f32>(self.kernel, arguments, memory, meter),
             // The program has no model. Otherwise the unit's context would have received the call.
-            Function::ModelStep => Err(Stop::Trap.into()),
+            Function::ModelStep | Function::ModelScores => Err(Stop::Trap.into()),
 
             Function::FdAdvise
             | Function::FdAllocate

@@ -41,6 +41,9 @@ class Settings(msgspec.Struct, frozen=True):
     rotary_base: Annotated[float, msgspec.Meta(ge=1, le=1e12)]
     tied: bool
     split_pairs: bool
+    biases: bool = False
+    head_norms: bool = False
+    rotary_divisors: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
