@@ -2,86 +2,28 @@
 
 import math
 import random
-import shutil
-import struct
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import accumulate
 
 import pytest
 
-from noria._core import ModelContext, Program, Sandbox, blake3
+from noria._core import PromptCache, blake3
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.build import build
 from noria.inference.engine.errors import Disagreement, UnknownGuest
 from noria.inference.engine.formats import RECORD, VERDICT, Kind, encode_input
 from noria.inference.engine.fuel import CHECK_BATCH, step_fuel
 from noria.inference.engine.language_model import LanguageModel
-from noria.inference.engine.program import GUEST, model_program
+from noria.inference.engine.program import GUEST, GUIDED_GUEST
 from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.models.store import InstalledModel, ModelStore
-from noria.work.ids import blob_id, program_id
 from tests.cases import CASES
-from tests.inference.engine.vocabularies import blob_of
 from tests.tiny_model import install_tiny
 
 
-@dataclass
-class Miner:
-    installed: InstalledModel
-    model: LanguageModel
-    program: Program
-
-    def request(self, prompt=(40, 50, 60), **options):
-        return self.model.request(prompt, **{"max_tokens": 12, "ignore_end": True} | options)
-
-    def run(self, unit):
-        return self.program.run(unit.input, unit.fuel_limit)
-
-    def finish(self, answer):
-        unit = AnswerUnit(answer)
-        outcome = self.run(unit)
-        unit.finish(outcome.status, outcome.output, outcome.fuel)
-        return outcome
-
-    def answer(self, request):
-        answer = Answer(self.model, request)
-        return answer, self.finish(answer)
-
-    def received(self, request, output):
-        answer = Answer(self.model, request)
-        AnswerUnit(answer).feed(output)
-        return answer
-
-    def confirms(self, answer):
-        check = CheckUnit(answer)
-        outcome = self.run(check)
-        return check.agrees(outcome.status, outcome.output)
-
-    def reference(self, request, tokens):
-        """Return each position's best pairs and the records for any tokens, computed without the guest."""
-        scores = ModelContext(self.installed.model_path).step([*request.prompt, *tokens[:-1]], len(tokens))
-        positions = [scores[at : at + 2048] for at in range(0, len(scores), 2048)]
-        running, records = blake3(encode_input(Kind.ANSWER, request, [])[16:]), b""
-        for token, best in zip(tokens, positions, strict=True):
-            running = blake3(running + best)
-            records += RECORD.pack(token, running)
-        return [list(struct.iter_unpack("<Ii", best)) for best in positions], records
-
-
-@pytest.fixture(scope="module")
-def load(tmp_path_factory):
-    cache = tmp_path_factory.mktemp("compiled")
-
-    def load(installed, engine="wasmtime"):
-        program = Sandbox(cache, engine).load(installed.module(), blobs=installed.folder)
-        return Miner(installed, LanguageModel.open(installed), program)
-
-    return load
-
-
-@pytest.fixture(scope="module")
-def miner(load, tiny_model):
-    return load(tiny_model)
+@pytest.fixture(scope="module", params=[False, True], ids=["plain", "guided"])
+def miner(load, tiny_model, request):
+    return load(tiny_model, guided=request.param)
 
 
 @pytest.fixture(scope="module")
@@ -90,26 +32,11 @@ def smaller(load, tmp_path_factory):
     return load(install_tiny(store, num_hidden_layers=1, max_position_embeddings=2048))
 
 
-@pytest.fixture
-def respell(load, tiny_model, tmp_path):
-    """Load the tiny model with other texts for its tokens."""
-
-    def respell(*texts):
-        blob = blob_of(tokens=(texts * 512)[:512], merges=[], control=[])
-        model = replace(tiny_model, folder=tmp_path, tokeniser_id=blob_id(blob))
-        shutil.copy(tiny_model.model_path, model.model_path)
-        model.tokeniser_path.write_bytes(blob)
-        module = model_program(model.model_id, model.model_path.stat().st_size, blob_id(blob), len(blob))
-        model.program_path.write_bytes(module)
-        return load(replace(model, program_id=program_id(module)))
-
-    return respell
-
-
 @pytest.mark.slow
-def test_the_committed_module_is_built_from_its_source(tmp_path):
-    build(tmp_path / "guest.wasm")
-    assert (tmp_path / "guest.wasm").read_bytes() == GUEST.read_bytes()
+@pytest.mark.parametrize("guest", [GUEST, GUIDED_GUEST], ids=["plain", "guided"])
+def test_the_committed_module_is_built_from_its_source(tmp_path, guest):
+    build(tmp_path / "guest.wasm", guided=guest == GUIDED_GUEST)
+    assert (tmp_path / "guest.wasm").read_bytes() == guest.read_bytes()
 
 
 def test_a_model_with_another_guest_is_refused(tiny_model, monkeypatch):
@@ -151,7 +78,9 @@ def test_the_seed_decides_the_text_and_the_salt_only_the_hashes(miner):
 @pytest.mark.parametrize("engine", ["baseline", "pulley"])
 def test_other_engines_give_the_same_result(miner, load, engine):
     request = miner.request(stop=["never"])
-    expected, found = (each.answer(request)[1] for each in (miner, load(miner.installed, engine)))
+    expected, found = (
+        each.answer(request)[1] for each in (load(miner.installed), load(miner.installed, engine))
+    )
     assert (found.output, found.fuel) == (expected.output, expected.fuel)
 
 
@@ -249,6 +178,19 @@ def test_the_fuel_bound_covers_the_costliest_stop_strings(respell):
     miner = respell(("a" * 254 + "c") * 4)
     answer, outcome = miner.answer(miner.request(stop=["a" * 255] * 16))
     assert outcome.fuel < 0.8 * AnswerUnit(Answer(miner.model, answer.request)).fuel_limit
+
+
+def test_a_known_beginning_is_reused_for_its_requester_with_the_same_result(miner):
+    cache, prompt, reused = PromptCache(1 << 20), list(range(100, 140)), []
+    for requester in (b"a", b"a", b"b", b"a"):
+        request, before = miner.request(prompt), cache.reused_tokens
+        cached = replace(miner, program=miner.program.with_prompt_cache(cache, requester))
+        (_, expected), (answer, found) = miner.answer(request), cached.answer(request)
+        assert (found.output, found.fuel) == (expected.output, expected.fuel)
+        reused.append(cache.reused_tokens - before)
+        assert cached.confirms(answer)
+        prompt += [*answer.tokens, 7, 8]
+    assert reused == [0, 51, 0, 65]
 
 
 def test_a_damaged_input_never_traps_the_guest(miner):

@@ -1,6 +1,6 @@
-"""Compile the guest reproducibly: ``python -m noria.inference.engine.build``.
+"""Compile the guests reproducibly: ``python -m noria.inference.engine.build``.
 
-The guest is part of every model's program, so any change of its bytes gives all models new ids.
+They are part of every model's programs, so any change of their bytes gives all these new ids.
 """
 
 import subprocess
@@ -8,18 +8,19 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from noria.inference.engine.program import GUEST
+from noria.inference.engine.program import GUEST, GUIDED_GUEST
 
 _ARGUMENTS: Final = (
     *("build-exe", "-target", "wasm32-freestanding", "-O", "ReleaseFast", "--stack", "65536"),
     *("-fstrip", "-fno-entry", "-fno-compiler-rt", "blake3.zig"),
-    *("-cflags", "-Wall", "-Wextra", "-Werror", "--", "main.c"),
+    *("-cflags", "-Wall", "-Wextra", "-Werror"),
 )
 
 
-def build(target: Path) -> None:
+def build(target: Path, *, guided: bool = False) -> None:
     """Compile with the package ``ziglang``, which ``make tools`` installs."""
-    command = [sys.executable, "-m", "ziglang", *_ARGUMENTS, f"-femit-bin={target}"]
+    flags = (*_ARGUMENTS, "-DGUIDED") if guided else _ARGUMENTS
+    command = [sys.executable, "-m", "ziglang", *flags, "--", "main.c", f"-femit-bin={target}"]
     done = subprocess.run(command, cwd=GUEST.parent, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise SystemExit(f"error: cannot compile the guest: {done.stderr.strip()}")
@@ -28,3 +29,4 @@ def build(target: Path) -> None:
 
 if __name__ == "__main__":
     build(GUEST)
+    build(GUIDED_GUEST, guided=True)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from noria._core import FUEL_MAX, ModelPlan
 from noria.inference.engine.answer import Answer
+from noria.inference.engine.automaton import Automaton
 from noria.inference.engine.errors import (
     InvalidOutput,
     InvalidRequest,
@@ -19,15 +20,17 @@ from noria.inference.engine.errors import (
     UnknownGuest,
 )
 from noria.inference.engine.formats import (
+    BEST,
     RECORD,
     SALT_BYTES,
     STOP_BYTES_MAX,
     STOPS_MAX,
     VERDICT,
+    Guidance,
     Request,
     decode_input,
 )
-from noria.inference.engine.fuel import StepFuel, fuel_bound
+from noria.inference.engine.fuel import StepFuel, fuel_bound, guidance_fuel
 from noria.inference.engine.program import model_program
 from noria.inference.engine.tokeniser import Tokeniser
 
@@ -92,17 +95,27 @@ class LanguageModel:
         ignore_end: bool = False,
         salt: bytes | None = None,
         fuel_max: int = FUEL_MAX,
+        presence_penalty: float = 0,
+        frequency_penalty: float = 0,
+        repetition_penalty: float = 1,
+        top_k: int = BEST,
+        grammar: Automaton | None = None,
     ) -> Request:
         """Return a request on which the guest cannot fail.
 
         ``max_tokens`` is lowered to what the context and ``fuel_max`` allow. With ``ignore_end``, the
         model's end tokens do not end the answer. The salt is random by default and does not affect the text.
+        A penalty, ``top_k`` or a grammar gives the request `Guidance`, which needs the guided program.
         """
         self._check_prompt(prompt)
         for field, value, low, high in (
             ("temperature", temperature, 0, 2),
             ("top_p", top_p, 0, 1),
             ("seed", seed, -(2**63), 2**64 - 1),
+            ("presence_penalty", presence_penalty, -2, 2),
+            ("frequency_penalty", frequency_penalty, -2, 2),
+            ("repetition_penalty", repetition_penalty, 0.001, 2),
+            ("top_k", min(top_k, BEST), 1, BEST),
         ):
             if not low <= value <= high:
                 raise InvalidRequest(field, f"`{field}` is out of range: choose from {low} to {high}")
@@ -115,6 +128,14 @@ class LanguageModel:
             )
         if salt is not None and len(salt) != SALT_BYTES:
             raise InvalidRequest("salt", f"a salt has {SALT_BYTES} bytes, not {len(salt)}")
+        ends = () if ignore_end else self.tokeniser.settings.ends
+        if grammar and not ends:
+            raise InvalidRequest(
+                "ignore_eos",
+                "JSON and tool calls need an end token: leave out `ignore_eos`, or choose another model",
+            )
+        presence, frequency = round(presence_penalty * 1000), round(frequency_penalty * 1000)
+        guidance = Guidance(presence, frequency, round(repetition_penalty * 1000), min(top_k, BEST), grammar)
         room = self.context_max - len(prompt)
         return self._within_fuel(
             Request(
@@ -123,12 +144,18 @@ class LanguageModel:
                 temperature_thousandths=round(temperature * 1000),
                 top_p_thousandths=round(top_p * 1000),
                 max_tokens=min(max_tokens or room, room),
-                ends=() if ignore_end else self.tokeniser.settings.ends,
+                ends=ends,
                 prompt=tuple(prompt),
                 stops=stops,
+                guidance=None if guidance == Guidance() else guidance,
             ),
             min(fuel_max, FUEL_MAX),
         )
+
+    def fuel_bound(self, request: Request, known: int, new: int, text_bytes: int) -> int:
+        """Return the most fuel for ``known`` and ``new`` tokens that have ``text_bytes`` bytes in total."""
+        guiding = guidance_fuel(request.guidance, self.tokeniser, known + new) if request.guidance else 0
+        return fuel_bound(self.price, request, known, new, text_bytes) + guiding
 
     def transcript(self, input: bytes, output: bytes) -> tuple[str, str]:
         """Return the prompt and the answer of a unit with status 0. May also raise `InvalidOutput`.
@@ -161,7 +188,7 @@ class LanguageModel:
 
     def _within_fuel(self, request: Request, fuel_max: int) -> Request:
         def fuel(tokens: int) -> int:
-            return fuel_bound(self.price, request, 0, tokens, tokens * self.tokeniser.token_bytes_max)
+            return self.fuel_bound(request, 0, tokens, tokens * self.tokeniser.token_bytes_max)
 
         tokens = bisect_right(range(1, request.max_tokens + 1), fuel_max, key=fuel)
         if not tokens:

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from noria.inference.engine.answer import Addition, Answer
 from noria.inference.engine.errors import Disagreement, InvalidOutput
 from noria.inference.engine.formats import RECORD, VERDICT, Kind, encode_input
-from noria.inference.engine.fuel import fuel_bound
 
 
 class AnswerUnit:
@@ -93,7 +92,7 @@ class AnswerUnit:
         if output_bytes < RECORD.size:
             return 0
         new = self._records_in(output_bytes)
-        return fuel_bound(self._answer.model.price, self._answer.request, self._known, new, text_bytes)
+        return self._answer.model.fuel_bound(self._answer.request, self._known, new, text_bytes)
 
 
 class CheckUnit:
@@ -107,7 +106,7 @@ class CheckUnit:
         self.input = encode_input(Kind.CHECK, answer.request, answer.tokens)
         text_bytes = _text_bytes(answer, answer.tokens) + answer.model.tokeniser.token_bytes_max
         # The extra token is the sampler's own choice at an invalid position.
-        self.fuel_limit = fuel_bound(answer.model.price, answer.request, self._known, 0, text_bytes)
+        self.fuel_limit = answer.model.fuel_bound(answer.request, self._known, 0, text_bytes)
 
     def agrees(self, status: int, output: bytes) -> bool:
         """Return whether a result confirms every token and hash, or raise `InvalidOutput`.

@@ -3,7 +3,7 @@
 
 #include "host.h"
 
-enum { STOPS_MAX = 16, STOP_BYTES_MAX = 255, TOKEN_BYTES_MAX = 1024, OFFSETS_START = 16 };
+enum { STOPS_MAX = 16, STOP_BYTES_MAX = 255, TOKEN_BYTES_MAX = 1024, COUNT_START = 8, OFFSETS_START = 16 };
 
 typedef struct {
     const uint8_t *text;
@@ -20,6 +20,8 @@ static uint32_t advance(const Stop *stop, uint32_t matched, uint8_t byte) {
     return matched + (stop->text[matched] == byte);
 }
 
+static void open_tokeniser(void);
+
 // In `data`, each string follows a byte with its length.
 static void prepare_stops(const uint8_t *data, size_t size) {
     if (size == 0) return;
@@ -31,6 +33,10 @@ static void prepare_stops(const uint8_t *data, size_t size) {
         for (uint32_t i = 1; i < stop->size; i++)
             stop->fallback[i] = advance(stop, stop->fallback[i - 1], stop->text[i]);
     }
+    open_tokeniser();
+}
+
+static void open_tokeniser(void) {
     static const char path[] = "tokeniser";
     const uint64_t read_and_seek = 6;
     REQUIRE(path_open(ROOT, 0, path, sizeof path - 1, 0, read_and_seek, 0, 0, &tokeniser) == 0,
