@@ -1,0 +1,170 @@
+"""Splits a streamed answer into its thought, its content and its tool calls."""
+
+import json
+import math
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import regex
+
+from noria.inference.engine.chat import Call, CallStyle
+from noria.inference.structured.errors import InvalidAnswer
+from noria.inference.structured.schema import VALIDATION_SECONDS, Schema
+
+THOUGHT_START: Final = "<think>"
+THOUGHT_END: Final = "</think>"
+BLANKS: Final = " \t\n\r"
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Delta:
+    """The new parts of an answer."""
+
+    content: str = ""
+    reasoning: str = ""
+    calls: tuple[Call, ...] = ()
+
+
+def call_tag(style: CallStyle) -> str:
+    """Return the beginning of a call's opening that ends free text. It is empty if calls are bare JSON."""
+    return "".join(style.opening.partition(">")[:2])
+
+
+class Reader:
+    """Reads one answer. The deltas add up to the same result for any split of its text."""
+
+    def __init__(
+        self,
+        style: CallStyle,
+        tools: Mapping[str, Schema],
+        schema: Schema | None,
+        must_call: bool,
+        parallel: bool,
+        thinking: bool,
+    ) -> None:
+        self._style, self._tools, self._schema = style, tools, schema
+        self._must_call, self._parallel = must_call, parallel
+        self._step = self._before_thought if thinking else self._before_answer
+        self._held = self._content = self._reasoning = ""
+        self._has_thought = False
+        self._tag = call_tag(style)
+        names = "|".join(regex.escape(json.dumps(name, ensure_ascii=False)) for name in tools)
+        self._head = rf'\{{\s*(?:"type": ?"function",\s*)?"name": ?({names}),\s*"{style.arguments_key}":\s*'
+
+    def feed(self, text: str) -> Delta:
+        """Return the new content and reasoning. What may begin a marker is withheld."""
+        content, reasoning, step = len(self._content), len(self._reasoning), None
+        self._held += text
+        while step != self._step:
+            (step := self._step)()
+        return Delta(self._content[content:], self._reasoning[reasoning:])
+
+    def finish(self, is_cut: bool) -> Delta:
+        """Return the withheld text and the calls, or raise `InvalidAnswer`. This can take a second."""
+        deadline = time.thread_time() + VALIDATION_SECONDS
+        try:
+            if self._step == self._in_calls:
+                calls = self._calls(deadline)
+                last = Delta(self._held, calls=calls)
+            else:
+                last = Delta(reasoning=self._held) if self._step == self._in_thought else Delta(self._held)
+            if self._must_call and not last.calls:
+                raise ValueError
+            if self._schema and not last.calls:
+                self._held = (self._content + last.content).lstrip(BLANKS)
+                # A number that was cut is valid, but wrong.
+                is_number = self._value(self._schema, deadline)[-1].isdigit()
+                if self._held.strip(BLANKS) or (is_cut and is_number):
+                    raise ValueError
+        except ValueError:
+            raise InvalidAnswer(is_cut) from None
+        except (TimeoutError, RecursionError, MemoryError):
+            raise InvalidAnswer(is_cut, is_too_slow=True) from None
+        return last
+
+    def _before_thought(self) -> None:
+        text = self._held.lstrip(BLANKS)
+        if text.startswith(THOUGHT_START):
+            self._held, self._step, self._has_thought = text[len(THOUGHT_START) :], self._in_thought, True
+        elif not THOUGHT_START.startswith(text):
+            self._step = self._before_answer
+
+    def _in_thought(self) -> None:
+        self._reasoning = (self._reasoning + self._until(THOUGHT_END)).lstrip(BLANKS)
+        if THOUGHT_END in self._held:
+            self._held, self._step = self._held.partition(THOUGHT_END)[2], self._before_answer
+
+    def _before_answer(self) -> None:
+        text = self._held.lstrip(BLANKS)
+        if self._has_thought:
+            self._held = text
+        found = self._tools and regex.match(regex.escape(self._tag) or self._head, text, partial=True)
+        if found and not found.partial:
+            self._step = self._in_calls
+        elif text and not found:
+            self._step = self._in_content
+
+    def _in_content(self) -> None:
+        # In a JSON answer, a tag is part of a string.
+        if self._tools and self._tag and not self._schema:
+            self._content += self._until(self._tag)
+            if self._tag in self._held:
+                self._step = self._in_calls
+        else:
+            self._content, self._held = self._content + self._held, ""
+
+    def _in_calls(self) -> None:
+        """Hold everything until `finish`."""
+
+    def _until(self, marker: str) -> str:
+        """Release the text before the marker or its possible start, except for the blanks before it."""
+        found = regex.search(regex.escape(marker), self._held, partial=True)
+        text = self._held[: found.start() if found else None].rstrip(BLANKS)
+        self._held = self._held[len(text) :]
+        return text
+
+    def _take(self, *patterns: str) -> Any:
+        if found := regex.match(r"\s*+".join(("", *patterns, "")), self._held, regex.ASCII):
+            self._held = self._held[found.end() :]
+        return found
+
+    def _calls(self, deadline: float) -> tuple[Call, ...]:
+        style, calls = self._style, list[Call]()
+        opening, closing, separator = (
+            regex.escape(text.strip()) for text in (style.opening, style.closing, style.separator or "")
+        )
+        if style.listed and self._take(opening, closing) and self._tag not in self._held:
+            return ()
+        between = ("}", separator) if style.listed else ("}", closing, separator, opening)
+        while found := self._take(*(between if calls else [opening]), self._head):
+            name = json.loads(found[1])
+            if not self._held.startswith("{") or (calls and not self._parallel):
+                raise ValueError
+            calls.append(Call(name, self._value(self._tools[name], deadline)))
+        if not (calls and self._take("}", closing, r"\Z")):
+            raise ValueError
+        return tuple(calls)
+
+    def _value(self, schema: Schema, deadline: float) -> str:
+        value, end = _DECODER.raw_decode(self._held)
+        json.dumps(
+            value, ensure_ascii=False, allow_nan=False
+        ).encode()  # refuses infinity and lone surrogates
+        if not schema.accepts(value, deadline):
+            raise ValueError
+        text, self._held = self._held[:end], self._held[end:]
+        return text
+
+
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(members := dict(pairs)) < len(pairs):
+        raise ValueError
+    return members
+
+
+_DECODER: Final = json.JSONDecoder(
+    object_pairs_hook=_without_duplicates,
+    parse_int=lambda text: int(text) if math.isfinite(float(text)) else math.inf,
+)
