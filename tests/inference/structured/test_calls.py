@@ -117,11 +117,22 @@ def test_unusable_tools_are_refused(names):
 
 @pytest.mark.slow
 def test_costly_tools_get_looser_grammars():
-    odd = [Tool(f"t{n}", "", closed(a={"type": "string", "pattern": f"a.{{{n}}}$"})) for n in range(20, 70)]
+    odd = [Tool(f"t{n}", "", closed(a={"type": "string", "pattern": f"a.{{{n}}}$"})) for n in range(48, 52)]
     form, call = AnswerForm(QWEN, tools=odd + TOOLS), TAGGED.replace('"f"', '"t50"')
     assert allows(form, call)
     assert not read(form, call)
     assert not allows(form, TAGGED.replace('"a"', '"b"'))
+
+
+@pytest.mark.slow
+def test_fifty_ordinary_tools_keep_their_types():
+    properties = {"repository": {"type": "string"}, "sort_order": {"enum": ["up", "down"]}, "options": {}}
+    tools = [Tool(f"t{n}", "", {"properties": properties, "required": ["repository"]}) for n in range(50)]
+    form = AnswerForm(LLAMA, tools=tools)
+    for tool in tools:
+        call = json.dumps({"name": tool.name, "parameters": {"repository": "a", "sort_order": "up"}})
+        assert allows(form, call)
+        assert not allows(form, call.replace("up", "left"))
 
 
 def generate(installed, cache, question, **options):

@@ -25,14 +25,14 @@ from noria.inference.structured.terms import (
     one_of,
     repeat,
 )
-from noria.inference.structured.values import ANY, ANY_OBJECT, COLON, DETAILS, Values
+from noria.inference.structured.values import ANY, ANY_OBJECT, COLON, DETAILS, Detail, Values
 
 __all__ = ["AnswerForm", "Delta", "Reader"]
 
 TOOLS_MAX: Final = 128
 NAME_BYTES_MAX: Final = 128
 SCHEMA_BYTES_MAX: Final = 1 << 20
-STEPS_MAX: Final = 1_000_000
+STEPS_MAX: Final = 1_200_000
 """The work for all schemas of a request."""
 
 _TEXT: Final = repeat(one_of(range(256)))
@@ -103,11 +103,17 @@ def _compile(
     # Without steps, all values are free. That is the last resort if the guest cannot hold the automaton.
     for steps in (STEPS_MAX, 0):
         builder, budget = Builder(), Budget(steps)
-        content = chain(_GAP, _fitted(builder, schema, ANY, budget, 1 + bool(tools))) if schema else _TEXT
+        # Failed attempts cost steps too, so many tools begin with less detail, and share the free values.
+        details = DETAILS[(len(tools) > 3) + (len(tools) > 32) :]
+        if details != DETAILS:
+            builder.add(chain(ANY, _END), Budget(STEPS_MAX))
+        content = (
+            chain(_GAP, _fitted(builder, schema, DETAILS, ANY, budget, 1 + bool(tools))) if schema else _TEXT
+        )
         if content == NOTHING:
             raise InvalidRequest(field, "no value satisfies the schema: correct its types and bounds")
         arguments = {
-            name: _fitted(builder, each, ANY_OBJECT, budget, len(tools) - at)
+            name: _fitted(builder, each, details, ANY_OBJECT, budget, len(tools) - at)
             for at, (name, each) in enumerate(tools.items())
         }
         answer = (
@@ -120,11 +126,13 @@ def _compile(
     raise InvalidRequest("tools", "the tools' names are too long in total: shorten them, or send fewer tools")
 
 
-def _fitted(builder: Builder, schema: Schema, loosest: Term, budget: Budget, sharers: int) -> Term:
+def _fitted(
+    builder: Builder, schema: Schema, details: Sequence[Detail], loosest: Term, budget: Budget, sharers: int
+) -> Term:
     """Return the most detailed term that fits this schema's share of the budget."""
     parts = [schema.root, {} if loosest == ANY else {"type": ["object"]}]
     share = budget.steps // (sharers + 2)
-    for detail in DETAILS:
+    for detail in details:
         attempt = Budget(steps := min(share, budget.steps // 2))
         try:
             term = Values(schema.targets, detail, attempt).term(parts)

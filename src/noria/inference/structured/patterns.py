@@ -35,7 +35,7 @@ FORMATS: Final = {
 _ESCAPE: Final = r"\\(?:[pP]\{[\w=]+\}|[pP]\w|u\w{4}|x\w\w|\d+|.)"
 _COUNT: Final = regex.compile(r"(?:[*+?]|\{(?=,?[0-9])([0-9]*)(,?)([0-9]*)\})\??")
 _TOKEN: Final = regex.compile(
-    rf"(?s){_ESCAPE}|\[(?:\\.|[^\\\]])*+\]|\(\?(?:[:=!]|<[=!]|P?<\w+>|)|{_COUNT.pattern}|."
+    rf"(?s){_ESCAPE}|\[(?:\\.|[^\\\]])*+\]?|\(\?(?:[:=!]|<[=!]|P?<\w+>|)|{_COUNT.pattern}|."
 )
 # A property at each end keeps a neighbouring hyphen, as in [\w-.], from forming a range.
 _IN_CLASS: Final = {r"\d": r"\p{posix_digit}", r"\w": r"\p{posix_digit}A-Z_a-z\p{posix_digit}", "[": r"\["}
@@ -52,7 +52,7 @@ def compiled(pattern: str) -> Any:
     # The package unrolls counts when it compiles, so ((a{999}){999}){999} would exhaust the memory.
     tokens, sizes = _tokens(pattern.removeprefix("(?i)")), [[0]]
     for token in tokens:
-        if token in ("(?", "[", r"\g", r"\N"):
+        if token in ("(?", r"\g", r"\N"):
             raise ValueError("the pattern is not ECMA-262")
         if token[0] == "(":
             sizes.append([1])
@@ -73,7 +73,7 @@ def compiled(pattern: str) -> Any:
 def pattern_term(pattern: str, budget: Budget) -> Term:
     """Match at least the contents of all strings in which a pattern that `compiled` accepts is found."""
     tokens = _tokens(pattern)[::-1]
-    budget.spend(10 * len(tokens))
+    budget.spend(10 * len(tokens) + 200 * len(set(tokens)))
     if "(?" in tokens:
         return CHARACTERS
 

@@ -86,7 +86,7 @@ def number(low: Bound | None, high: Bound | None, *, is_integer: bool) -> Term:
 
 @lru_cache(256)
 def _unsigned(low: Bound | None, high: Bound | None, is_integer: bool) -> Term:
-    longest = max((len(str(int(max(end.value, 0)))) for end in (low, high) if end), default=1)
+    longest = max((len(str(max(int(end.value), 0))) for end in (low, high) if end), default=1)
     options = [] if high else [chain(_NONZERO, _DIGIT * longest, _DIGITS, _digits(None, None, 0, is_integer))]
     for places in range(1, longest + 1):
         least, most = (end and Bound(end.value / 10**places, end.is_open) for end in (low, high))
@@ -99,9 +99,9 @@ def _unsigned(low: Bound | None, high: Bound | None, is_integer: bool) -> Term:
 @lru_cache(4096)
 def _digits(low: Bound | None, high: Bound | None, places: int, is_integer: bool) -> Term:
     """Match digits, `places` of them before the point, that lie in the interval if read as 0.ddd."""
-    if (low and low.value >= 1) or (high and (high.value < 0 or high == (0, True))):
+    if (low and low.value >= 1) or (high and (high.value < 0 or high == Bound(Fraction(0), True))):
         return NOTHING
-    if low and (low.value < 0 or low == (0, False)):
+    if low and (low.value < 0 or low == Bound(Fraction(0))):
         return _digits(None, high, places, is_integer)
     if high and high.value >= 1:
         return _digits(low, None, places, is_integer)

@@ -41,7 +41,7 @@ class Detail(NamedTuple):
     """With more, the grammar does not remember which were written."""
     items: int
     characters: int
-    """With 0, it also ignores patterns and formats, and lets any key pass as an additional one."""
+    """With 0, it also ignores patterns and formats, and lets a required key recur as an additional one."""
     depth: int
 
 
@@ -153,6 +153,7 @@ class Values:
 
     def _object(self, parts: Parts) -> Term:
         """Match required keys in order, then additional ones. Optional keys fit anywhere, so none is lost."""
+        self._budget.spend(sum(map(len, _all(parts, "required") + _all(parts, "properties"))))
         needed = dict.fromkeys(name for names in _all(parts, "required") for name in names)
         names = dict.fromkeys(name for names in _all(parts, "properties") for name in names) | needed
         self._budget.spend(sum(10 + 10 * len(name) for name in names))
@@ -165,7 +166,9 @@ class Values:
             key = subroutine(either(*(text[1:] for text in spellings(name))))
             members[name] = chain(key, COLON, self.term(schemas))
         if (extra := self.term(others)) != NOTHING:
-            extra = chain(other_key(names if self._detail.characters else ()), COLON, extra)
+            extra = chain(
+                other_key(names if self._detail.characters else names.keys() - needed), COLON, extra
+            )
         required = [members[name] for name in names if name in needed]
         if NOTHING in required:
             return NOTHING
