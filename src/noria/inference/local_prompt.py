@@ -54,10 +54,11 @@ class LocalPrompt:
             with stderr_progress() as progress:
                 self.installed = resolve_model(model, store, progress=progress)
         opened = _open(self.installed)
-        if isinstance(prompt, str):
-            tokens = opened.chat_prompt([("user", prompt)]) if opened.has_chat else opened.text_prompt(prompt)
+        if isinstance(prompt, str) and not opened.has_chat:
+            tokens = opened.text_prompt(prompt)
         else:
-            tokens = opened.chat_prompt(prompt)
+            messages = [("user", prompt)] if isinstance(prompt, str) else prompt
+            tokens = opened.chat_prompt(messages, thinking=opened.always_thinks)
         # A local unit needs no secret salt, and without one its id is the same in every run.
         self.answer = Answer(opened, opened.request(tokens, salt=bytes(SALT_BYTES), **sampling))
         self.unit = AnswerUnit(self.answer)

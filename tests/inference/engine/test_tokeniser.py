@@ -16,6 +16,7 @@ from noria.inference.engine.errors import InvalidTokeniser
 from noria.inference.engine.tokeniser import Tokeniser
 from tests.cases import CASES
 from tests.inference.engine.vocabularies import TINY, blob_of
+from tests.model_families import tokeniser as family_tokeniser
 
 PIECES = [
     *(
@@ -56,10 +57,6 @@ PIECES = [
     *("\0", "\4", "é", "e\u0301", "Straße", "日本語", "привет", "हिन्दी", "👩\u200d👧", "!?", "_", "<|", "|>"),
     *("<|im_end|>", "<|im_start|>", "<think>", "<think> é", "whole"),
 ]
-LLAMA_3 = (
-    r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}{1,3}| ?[^\s\p{L}\p{N}]+[\r\n]*"
-    r"|\s*[\r\n]+|\s+(?!\S)|\s+"
-)
 TOKENS = list(TINY["model"]["vocab"])
 
 
@@ -101,16 +98,16 @@ def greedy():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["gpt-2", "smollm", "llama-bpe"])
+@pytest.mark.parametrize("name", ["gpt-2", "smollm", "llama-bpe", "qwen2"])
 def test_each_pre_tokeniser_equals_the_reference(greedy, name):
     description = copy.deepcopy(greedy)
     steps = description["pre_tokenizer"]["pretokenizers"]
     if name == "gpt-2":
         del steps[0]
-    elif name == "llama-bpe":
-        steps[0] = {"type": "Split", "pattern": {"Regex": LLAMA_3}, "behavior": "Isolated", "invert": False}
-        steps[1]["use_regex"] = False
-        description["model"]["ignore_merges"] = True
+    elif name != "smollm":
+        family = family_tokeniser(name.removesuffix("-bpe"))
+        description |= {key: family[key] for key in ("pre_tokenizer", "normalizer")}
+        description["model"]["ignore_merges"] = name == "llama-bpe"
     assert_equal_tokens(Tokeniser(blob_of(description, pre_tokeniser=name)), description, 300)
 
 
@@ -133,6 +130,11 @@ def test_a_long_word_takes_a_linear_number_of_heap_operations(monkeypatch):
     assert 25_000 <= len(popped) <= 3 * 50_000
 
 
+def test_a_long_run_of_combining_marks_is_normalised_in_parts():
+    tokeniser = Tokeniser(blob_of(pre_tokeniser="qwen2"))
+    assert tokeniser.decode(tokeniser.encode("\u0301\u0323" * 64)) == ("\u0323" * 32 + "\u0301" * 32) * 2
+
+
 def test_merges_cannot_spell_a_control_token():
     with pytest.raises(InvalidTokeniser, match="ordinary token"):
         blob_of(control=[0, 1, 2, TOKENS.index("aa")])
@@ -141,7 +143,7 @@ def test_merges_cannot_spell_a_control_token():
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"pre_tokeniser": "qwen2"}, "'qwen2' is none of gpt-2"),
+        ({"pre_tokeniser": "tekken"}, "'tekken' is none of gpt-2"),
         ({"tokens": [*TOKENS, "▁the"]}, "byte-level"),
         ({"tokens": [*TOKENS, "a" * 1025]}, "longer than 1024"),
         ({"tokens": ["\ud800", *TOKENS[1:]]}, "invalid Unicode"),

@@ -10,7 +10,7 @@ TINY = tiny_model.tokeniser()
 
 def blob_of(description=TINY, **changes) -> bytes:
     """Convert the content of a `tokenizer.json`."""
-    vocabulary = description["model"]["vocab"]
+    vocabulary = description["model"]["vocab"] | {t["content"]: t["id"] for t in description["added_tokens"]}
     arguments = {
         "tokens": sorted(vocabulary, key=vocabulary.get),
         "merges": [merge.split(" ") for merge in description["model"]["merges"]],

@@ -16,6 +16,7 @@ from noria.inference.models.gguf_header import _ENCODINGS, read_header
 from noria.inference.models.importer import read_source
 from tests.cases import CASES
 from tests.gguf_copy import write_gguf
+from tests.model_families import write_family
 from tests.tiny_model import weights, write_safetensors
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 269060552\n"
@@ -38,13 +39,17 @@ def edit(path, change):
         ("config", {"model_type": "gpt2", "hidden_size": None}, "architecture 'gpt2'"),
         ("config", {"model_type": "\x1b[2J" * 1000}, r"architecture '(\?\[2J){15}'"),
         ("config", {"hidden_act": "gelu", "rope_scaling": {"type": "yarn"}}, "gelu activation, yarn rotary"),
-        ("config", {"rope_parameters": {"rope_type": "llama3"}}, "llama3 rotary scaling"),
+        ("config", {"rope_parameters": {"rope_type": "longrope"}}, "longrope rotary scaling"),
+        ("config", {"rope_parameters": {"full_attention": {"rope_theta": 5}}}, "each type of layer"),
+        ("config", {"model_type": "qwen3_moe"}, "architecture 'qwen3_moe'"),
+        ("config", {"model_type": "qwen2", "use_sliding_window": True}, "sliding_attention"),
+        ("config", {"model_type": "qwen3", "layer_types": ["sliding_attention"]}, "sliding_attention"),
         ("config", {"partial_rotary_factor": 0.5}, "partial rotary"),
         ("config", {"quantization_config": {"quant_method": "awq"}}, "awq quantisation"),
         ("config", {"head_dim": 48}, "head size is 48"),
         (
             "config",
-            {"hidden_size": 4096, "intermediate_size": 8192, "num_hidden_layers": 32, "head_dim": 64},
+            {"hidden_size": 4096, "intermediate_size": 8192, "num_hidden_layers": 96, "head_dim": 64},
             "size in bytes",
         ),
         ("tokenizer", {"model": {"type": "Unigram", "vocab": [["a", 0.5]]}}, "Unigram"),
@@ -71,6 +76,7 @@ def test_a_folder_s_unsupported_feature_is_named(folder, name, changes, reason):
     ("change", "reason"),
     [
         (lambda writer: writer.add_string("general.architecture", "mamba"), "architecture 'mamba'"),
+        (lambda writer: writer.add_rope_scaling_type(gguf.RopeScalingType.YARN), "type=yarn"),
         (lambda writer: writer.add_expert_count(8), "expert_count=8"),
         (lambda writer: writer.add_rope_scaling_factor(4), "scaling.factor=4"),
         (
@@ -89,8 +95,16 @@ def test_a_gguf_file_s_unsupported_feature_is_named(folder, change, reason):
 
 def test_an_unsupported_number_format_is_named(folder):
     assert all(gguf.GGMLQuantizationType(number).name == name for number, name in _ENCODINGS.items())
-    with pytest.raises(UnsupportedModel, match=r"as Q5_1; choose .*Q8_0"):
-        read_source(write_gguf(folder, folder / "tiny.gguf", "Q5_1"))
+    with pytest.raises(UnsupportedModel, match=r"as type 39; choose .*Q8_0"):
+        read_source(write_gguf(folder, folder / "tiny.gguf", "MXFP4"))
+
+
+def test_rows_must_be_whole_blocks(folder):
+    def change(writer):
+        writer.tensors[0]["output.weight"].dtype = gguf.GGMLQuantizationType.Q6_K
+
+    with pytest.raises(InvalidModelFile, match="not whole blocks of Q6_K"):
+        read_source(write_gguf(folder, folder / "tiny.gguf", change=change))
 
 
 @pytest.mark.parametrize("name", ["tiny.gguf", "model.safetensors", "tokenizer.json"])
@@ -210,7 +224,9 @@ def test_random_damage_to_a_gguf_header(folder):
 
 
 @pytest.mark.slow
-def test_random_values_in_a_folder(folder):
+@pytest.mark.parametrize("family", [None, "llama", "qwen2"])
+def test_random_values_in_a_folder(folder, family):
+    paths = [write_family(folder, family) / "config.json"] if family else sorted(folder.iterdir())
     chance, outcomes = random.Random(0), set()
     values = [None, True, -1, 0, 1, 33, 2**32 - 1, 2**64, 1e300, 0.5, "", "a\n", "\ud800", [], [-1], [[]], {}]
 
@@ -221,7 +237,7 @@ def test_random_values_in_a_folder(folder):
         else:
             parent[key] = chance.choice(values)
 
-    for path in sorted(folder.iterdir()) * 50 * CASES:
+    for path in paths * 50 * CASES:
         whole = path.read_bytes()
         edit(path, damage)
         outcomes.add(outcome(folder))

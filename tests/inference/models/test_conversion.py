@@ -3,6 +3,9 @@
 import json
 import math
 import random
+import signal
+import subprocess
+import sys
 
 import gguf
 import numpy as np
@@ -16,12 +19,12 @@ from noria.inference.models.hugging_face_tokeniser import _LLAMA_WORDS
 from noria.inference.models.importer import SAMPLE, import_model, read_source
 from noria.inference.models.source import Settings
 from tests.gguf_copy import read_tensors, write_gguf
+from tests.model_families import write_weights
 from tests.tiny_model import CONFIG, TEMPLATE, tokeniser, weights, write_folder, write_safetensors
 
 
 def replace_tensors(folder, change):
-    tensors = {name: change(values) for name, values in read_tensors(folder).items()}
-    write_safetensors(folder / "model.safetensors", {n: (v.shape, v.ravel()) for n, v in tensors.items()})
+    write_weights(folder, {name: change(values) for name, values in read_tensors(folder).items()})
 
 
 def numpy_losses(folder, tokens):
@@ -89,7 +92,7 @@ def test_every_machine_converts_to_the_same_bytes(tiny_model):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoding", ["F32", "F16", "BF16", "Q8_0", "Q4_0", "Q4_1"])
+@pytest.mark.parametrize("encoding", ["F32", "F16", "BF16", "Q8_0", "Q4_0", "Q4_1", "Q5_0", "Q5_1"])
 def test_a_gguf_file_has_the_id_of_the_weights_that_the_gguf_package_decodes(folder, store, encoding):
     noise, kind = np.random.default_rng(0), gguf.GGMLQuantizationType[encoding]
     # The smallest rows are subnormal in 16 bits.
@@ -99,6 +102,37 @@ def test_a_gguf_file_has_the_id_of_the_weights_that_the_gguf_package_decodes(fol
     from_gguf = import_model(write_gguf(folder, folder / "copy.gguf", encoding), store)
     replace_tensors(folder, lambda v: gguf.dequantize(gguf.quantize(v, kind), kind) if v.ndim == 2 else v)
     assert import_model(folder, store).program_id == from_gguf.program_id
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("encoding", "units"), [("Q4_K", [1, 3]), ("Q5_K", [1, 3]), ("Q6_K", [209])])
+def test_random_blocks_of_256_weights_decode_as_in_the_gguf_package(tmp_path, encoding, units):
+    folder, kind = write_folder(tmp_path, intermediate_size=512), gguf.GGMLQuantizationType[encoding]
+    blocks = np.random.default_rng(0).integers(256, size=(128, gguf.GGML_QUANT_SIZES[kind][1]), dtype="u1")
+    blocks[:, units] &= 0x8F  # Keeps the 16-bit floats small.
+    rows = blocks.reshape(64, -1)
+
+    def change(writer):
+        del writer.tensors[0]["blk.0.ffn_down.weight"]
+        writer.add_tensor("blk.0.ffn_down.weight", rows, raw_dtype=kind)
+
+    path = write_gguf(folder, folder / "copy.gguf", change=change)
+    decoded = {"model.layers.0.mlp.down_proj.weight": gguf.dequantize(rows, kind)}
+    write_weights(folder, read_tensors(folder) | decoded)
+    assert read_source(path).convert() == read_source(folder).convert()
+
+
+@pytest.mark.slow
+def test_a_killed_conversion_leaves_no_file(folder, store):
+    script = """if True:
+        import pathlib, signal, sys
+        from noria.inference.models.importer import ModelStore, import_model
+        folder, store = map(pathlib.Path, sys.argv[1:])
+        import_model(folder, ModelStore(store), progress=lambda _, at: at > 0.9 and signal.raise_signal(9))
+    """
+    ended = subprocess.run([sys.executable, "-c", script, folder, store.folder], check=False)
+    assert ended.returncode == -signal.SIGKILL
+    assert [path.name for path in store.folder.iterdir()] == [".lock"]
 
 
 def test_one_changed_weight_changes_the_id(folder, store, tiny_model):

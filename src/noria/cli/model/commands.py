@@ -46,8 +46,8 @@ def import_file(
 ) -> None:
     """Convert a model to integer arithmetic and install it.
 
-    The same file gets the same id on every machine. The model must have the `llama` architecture and a
-    byte-level BPE tokeniser.
+    The same file gets the same id on every machine. The model must have the architecture `llama`, `qwen2`
+    or `qwen3`, and a byte-level BPE tokeniser.
     """
     from noria.cli.model.report import report_model
 
@@ -61,7 +61,9 @@ def import_file(
 
 @app.command("install", epilog=examples("noria model install smollm2", "noria model install ID --name chat"))
 def install(
-    model: Annotated[str, typer.Argument(help="smollm2, or the id of a model that a miner offers.")],
+    model: Annotated[
+        str, typer.Argument(help="smollm2, smollm2-1.7b, or the id of a model that a miner offers.")
+    ],
     name: NameOption = None,
     node: NodeOption = None,
     json_output: JsonOption = False,

@@ -39,10 +39,10 @@ class PromptTooLong(InvalidRequest):
 
 
 class NoChatTemplate(InvalidRequest):
-    """The model does not use ChatML."""
+    """The model has no chat format that Noria knows."""
 
     def __init__(self) -> None:
-        super().__init__("messages", "the model has no ChatML template: use /v1/completions")
+        super().__init__("messages", "the model has no ChatML or Llama 3 template: use /v1/completions")
 
 
 class InvalidOutput(InferenceProblem):

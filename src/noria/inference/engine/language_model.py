@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING
 from noria._core import FUEL_MAX, ModelPlan
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.automaton import Automaton
+from noria.inference.engine.chat import CallStyle, Message, Tool, conversation
+from noria.inference.engine.chat_llama import LlamaChat
+from noria.inference.engine.chatml import EMPTY_THOUGHT, ChatMl
 from noria.inference.engine.errors import (
     InvalidOutput,
     InvalidRequest,
@@ -67,15 +70,46 @@ class LanguageModel:
     @property
     def has_chat(self) -> bool:
         """Whether the model supports `chat_prompt`."""
-        return self.tokeniser.settings.chat is not None
+        return bool(self.tokeniser.settings.chat or self.tokeniser.settings.llama_chat)
 
-    def chat_prompt(self, messages: Sequence[tuple[str, str]]) -> list[int]:
-        """Return the prompt for pairs of role and content. Content never becomes a control token."""
-        chat = self.tokeniser.settings.chat
-        if chat is None:
-            raise NoChatTemplate
-        self._refuse_huge(sum(len(_utf8("messages", text)) for _, text in messages), 2 * len(messages))
-        return chat.prompt(messages, self.tokeniser.encode)
+    @property
+    def call_style(self) -> CallStyle:
+        """How the model calls tools. Raises `NoChatTemplate` unless it `has_chat`."""
+        return self._chat().call_style
+
+    @property
+    def can_think(self) -> bool:
+        """Whether an answer can start with a thought between ``<think>`` and ``</think>``."""
+        return (chat := self.tokeniser.settings.chat) is not None and chat.thinks != "never"
+
+    @property
+    def always_thinks(self) -> bool:
+        """Whether the model was trained only with thoughts, so that callers should ask for one."""
+        return (chat := self.tokeniser.settings.chat) is not None and chat.thinks == "always"
+
+    def chat_prompt(
+        self,
+        messages: Sequence[Message | tuple[str, str]],
+        tools: Sequence[Tool] = (),
+        *,
+        instruction: str = "",
+        thinking: bool = False,
+    ) -> list[int]:
+        """Return the prompt for messages, or pairs of role and content. No text becomes a control token.
+
+        ``instruction`` extends the system message. If the model `can_think`, the prompt ends before the
+        thought with ``thinking``, and after an empty thought without it.
+        """
+        try:
+            parts = self._chat().parts(conversation(messages), tools, instruction)
+        except RecursionError:
+            raise InvalidRequest("tools", "a tool's parameters are nested too deeply: flatten them") from None
+        if self.can_think and not thinking:
+            parts.append(EMPTY_THOUGHT)
+        texts = [part for part in parts if isinstance(part, str)]
+        self._refuse_huge(sum(len(_utf8("messages", text)) for text in texts), len(parts) - len(texts))
+        encode = self.tokeniser.encode
+        return [token for part in parts for token in (encode(part) if isinstance(part, str) else [part])]
 
     def text_prompt(self, text: str) -> list[int]:
         """Return the prompt for a raw completion. The text may name control tokens."""
@@ -170,6 +204,11 @@ class LanguageModel:
             valid = known[: min(VERDICT.unpack_from(output)[0], self.context_max)]
             output = b"".join(RECORD.pack(token, b"") for token in valid) + output[VERDICT.size :]
         return self.tokeniser.decode(request.prompt, control=True), Answer(self, request).read(output).text
+
+    def _chat(self) -> ChatMl | LlamaChat:
+        if chat := self.tokeniser.settings.chat or self.tokeniser.settings.llama_chat:
+            return chat
+        raise NoChatTemplate
 
     def _refuse_huge(self, text_bytes: int, control_tokens: int) -> None:
         """Spend no time on a text that would not fit even if every token were the longest."""

@@ -10,6 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from noria.inference.engine.chat_llama import LlamaChat, recognise_llama
 from noria.inference.engine.chatml import ChatMl, recognise
 from noria.inference.engine.errors import InvalidTokeniser
 from noria.inference.engine.formats import ENDS_MAX, pack_numbers, unpack_numbers
@@ -25,6 +26,7 @@ SETTINGS_BYTES_MAX: Final = 256 << 10
 
 _HEADER: Final = struct.Struct("<8sII")
 _END_NAMES: Final = ("<|endoftext|>", "<|im_end|>", "<|end_of_text|>", "<|eot_id|>")
+_TAGS: Final = {f"<{end}{name}>" for end in ("", "/") for name in ("tool_call", "tool_response", "think")}
 # Tokeniser files spell a printable byte as itself, and the other bytes as U+0100 and its successors.
 _PRINTABLE: Final = frozenset((*range(33, 127), *range(161, 173), *range(174, 256)))
 _BYTES: Final = {chr(byte): byte for byte in _PRINTABLE} | {
@@ -35,7 +37,7 @@ _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=TOKEN_BYTES_MAX)]
 _Names = Annotated[dict[_Name, int], msgspec.Meta(max_length=NAMES_MAX)]
 
 
-class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The part of the blob that is JSON."""
 
     pre_tokeniser: str
@@ -46,6 +48,7 @@ class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The token that precedes a raw prompt."""
     ends: Annotated[tuple[int, ...], msgspec.Meta(max_length=ENDS_MAX)]
     chat: ChatMl | None
+    llama_chat: LlamaChat | None = None
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -71,21 +74,32 @@ def tokeniser_blob(
     add_bos: bool,
     chat_template: str | None,
     added: Collection[int] = (),
+    extended: bool = False,
 ) -> bytes:
     """Return the blob for a model's tokeniser, or raise `InvalidTokeniser`.
 
     ``tokens`` and ``merges`` have the spelling of GGUF and Hugging Face files, such as ``Ġthe``.
+    ``extended`` applies the rules that would change the id of a model that release 0.2.0 could import.
     """
     control, added = set(control), set(added)
     _require_known([*control, *added], len(tokens))
+    if extended:
+        # Makers and converters disagree on these tokens. Tags need a text, or no client would see them.
+        named = control | added
+        tokens = ["" if name == f"[PAD{token}]" else name for token, name in enumerate(tokens)]
+        control |= {token for token in added if not tokens[token] or tokens[token].startswith("<|")}
+        control = {token for token in control if tokens[token] not in _TAGS}
+        added = named - control
+    end_names = (*_END_NAMES, "<|eom_id|>") if extended else _END_NAMES
     control_names = {tokens[token]: token for token in sorted(control) if tokens[token]}
     settings = Settings(
         pre_tokeniser=pre_tokeniser,
         control=control_names,
         added={tokens[token]: token for token in sorted(added - control) if tokens[token]},
         start=bos if add_bos else None,
-        ends=tuple(sorted({*eos, *(control_names[name] for name in _END_NAMES if name in control_names)})),
-        chat=recognise(chat_template or "", control_names, bos),
+        ends=tuple(sorted({*eos, *(control_names[name] for name in end_names if name in control_names)})),
+        chat=recognise(chat_template or "", control_names, bos, extended=extended),
+        llama_chat=recognise_llama(chat_template or "", control_names) if extended else None,
     )
     numbers = {name: token for token, name in enumerate(tokens)}
     try:
@@ -148,6 +162,8 @@ def _read_settings(data: bytes, count: int) -> Settings:
     named = [*settings.control.values(), *settings.added.values(), *settings.ends, settings.start]
     if chat := settings.chat:
         named += [chat.start, chat.opening, chat.closing]
+    if llama := settings.llama_chat:
+        named += [llama.start, llama.opening, llama.role_end, llama.closing, llama.call_marker]
     _require_known([token for token in named if token is not None], count)
     return settings
 

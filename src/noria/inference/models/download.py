@@ -80,7 +80,7 @@ def download(model: BuiltIn, progress: Progress | None = None) -> Path:
     with writing(model.folder, progress):
         missing = [file for file in model.files if not _matches(model.folder / file.name, file)]
         if missing:
-            require_disk(model.folder, sum(file.size_bytes for file in missing) + model.installed_bytes)
+            require_disk(model.folder, sum(file.size_bytes for file in missing) + 2 * model.installed_bytes)
         for file in missing:
             _download_file(model, file, progress)
     return model.folder

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -12,8 +13,9 @@ import msgspec
 from noria.inference.models.errors import InvalidModelFile
 from noria.inference.models.files import read_json, validate
 from noria.inference.models.hugging_face_tokeniser import read_tokeniser
+from noria.inference.models.rotary import LlamaScaling
 from noria.inference.models.safetensors import read_tensors
-from noria.inference.models.source import Count, Settings, Source, refuse_operators, require_llama
+from noria.inference.models.source import Count, Settings, Source, architecture_settings, refuse_operators
 
 _GGUF_NAMES: Final = {
     "embed_tokens": "token_embd",
@@ -23,6 +25,8 @@ _GGUF_NAMES: Final = {
     "self_attn.q_proj": "attn_q",
     "self_attn.k_proj": "attn_k",
     "self_attn.v_proj": "attn_v",
+    "self_attn.q_norm": "attn_q_norm",
+    "self_attn.k_norm": "attn_k_norm",
     "self_attn.o_proj": "attn_output",
     "post_attention_layernorm": "ffn_norm",
     "mlp.gate_proj": "ffn_gate",
@@ -41,6 +45,7 @@ class _Rotary(msgspec.Struct):
     type: str = "default"
     rope_theta: float | None = None
     partial_rotary_factor: float = 1
+    full_attention: object = None
 
 
 class _Quantisation(msgspec.Struct):
@@ -48,6 +53,7 @@ class _Quantisation(msgspec.Struct):
 
 
 class _Config(msgspec.Struct):
+    model_type: str
     vocab_size: Count
     hidden_size: Count
     intermediate_size: Count
@@ -60,10 +66,14 @@ class _Config(msgspec.Struct):
     tie_word_embeddings: bool = False
     hidden_act: str = "silu"
     rope_theta: float = 10_000
-    rope_scaling: _Rotary | None = None
-    rope_parameters: _Rotary | None = None
+    rope_scaling: dict[str, object] | None = None
+    rope_parameters: dict[str, object] | None = None
     partial_rotary_factor: float = 1
     quantization_config: _Quantisation | None = None
+    use_sliding_window: bool | None = None
+    sliding_window: object = 4096
+    max_window_layers: int | None = None
+    layer_types: list[str] | None = None
 
 
 def read_folder(folder: Path) -> Source:
@@ -71,9 +81,10 @@ def read_folder(folder: Path) -> Source:
     path = folder / "config.json"
     if not path.exists():
         raise InvalidModelFile(f"{folder} has no config.json; name a Hugging Face folder or a GGUF file")
-    require_llama(folder, read_json(path, _Architecture).model_type)
+    implied = architecture_settings(folder, read_json(path, _Architecture).model_type)
     config = read_json(path, _Config)
-    rotary = config.rope_scaling or config.rope_parameters or _Rotary()
+    parameters = config.rope_scaling or config.rope_parameters or {}
+    rotary = validate(path, parameters, _Rotary)
     refuse_operators(folder, _unsupported(config, rotary))
     values = {
         "vocabulary": config.vocab_size,
@@ -89,7 +100,11 @@ def read_folder(folder: Path) -> Source:
         "tied": config.tie_word_embeddings,
         "split_pairs": True,
     }
-    settings = validate(path, values, Settings)
+    settings = validate(path, values | implied, Settings)
+    if (rotary.rope_type or rotary.type) == "llama3":
+        scaling = validate(path, parameters, LlamaScaling)
+        divisors = scaling.divisors(settings.rotary_base, settings.head_size // 2)
+        settings = msgspec.structs.replace(settings, rotary_divisors=divisors)
     # Old files also store the rotary frequencies, which follow from the settings.
     tensors = {
         _gguf_name(name): tensor
@@ -98,16 +113,24 @@ def read_folder(folder: Path) -> Source:
     }
     if settings.tied and "output.weight" in tensors:
         tensors.setdefault("token_embd.weight", tensors.pop("output.weight"))
-    return Source(folder, settings, tensors, read_tokeniser(folder, settings.vocabulary))
+    return Source(folder, settings, tensors, partial(read_tokeniser, folder, settings.vocabulary))
 
 
 def _unsupported(config: _Config, rotary: _Rotary) -> Iterator[str]:
     if config.hidden_act not in ("silu", "swish"):
         yield f"{config.hidden_act} activation"
-    if (scaling := rotary.rope_type or rotary.type) != "default":
+    if (scaling := rotary.rope_type or rotary.type) not in ("default", "llama3"):
         yield f"{scaling} rotary scaling"
     if config.partial_rotary_factor != 1 or rotary.partial_rotary_factor != 1:
         yield "partial rotary positions"
+    if rotary.full_attention:
+        yield "rotary settings for each type of layer"
+    if config.model_type != "llama":
+        yield from set(config.layer_types or ()) - {"full_attention"}
+        # Qwen's files name a window even if no layer uses it.
+        has_window = config.use_sliding_window and config.sliding_window and not config.layer_types
+        if has_window and (config.max_window_layers or 0) < config.num_hidden_layers:
+            yield "sliding_attention"
     if config.quantization_config:
         yield f"{config.quantization_config.quant_method} quantisation"
 

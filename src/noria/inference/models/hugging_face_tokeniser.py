@@ -28,6 +28,7 @@ _PRE_TOKENISERS: Final[dict[tuple[str | None, ...], str]] = {
     (_GPT2_WORDS,): "gpt-2",
     (_DIGIT, _GPT2_WORDS): "smollm",
     (_LLAMA_WORDS,): "llama-bpe",
+    (_LLAMA_WORDS.replace("{1,3}", ""),): "qwen2",
 }
 
 
@@ -103,7 +104,7 @@ class _Ends(msgspec.Struct):
     eos_token_id: int | list[int] | None = None
 
 
-def read_tokeniser(folder: Path, rows: int) -> bytes:
+def read_tokeniser(folder: Path, rows: int, extended: bool = False) -> bytes:
     """Return the blob for an embedding with `rows` rows. Raise `InvalidModelFile` or `InvalidTokeniser`."""
     path = folder / "tokenizer.json"
     if not path.exists() and (folder / "tokenizer.model").exists():
@@ -140,6 +141,7 @@ def read_tokeniser(folder: Path, rows: int) -> bytes:
         eos={token for token in ends if token is not None},
         add_bos=first is not None if options.add_bos_token is None else options.add_bos_token,
         chat_template=_chat_template(folder, options),
+        extended=extended,
     )
 
 
@@ -149,15 +151,18 @@ def _optional(path: Path, kind: type[T]) -> T:
 
 def _pre_tokeniser(tokeniser: _Tokeniser) -> str:
     """Return GGUF's name for the way in which the tokeniser splits text into words."""
-    if normaliser := tokeniser.normalizer or tokeniser.piece_normalizer:
-        raise InvalidTokeniser(f"it needs the normaliser {shown(normaliser.type)}")
     splitter, model = tokeniser.pre_tokenizer or _Splitter("none"), tokeniser.model
     steps = splitter.pretokenizers or (splitter,)
     name = _PRE_TOKENISERS.get(tuple(_patterns(steps)))
     if name is None or not (model.byte_level or steps[-1].type == "ByteLevel"):
         raise InvalidTokeniser(
-            f"its pre-tokeniser ({listed(step.type for step in steps)}) is not from GPT-2, SmolLM or Llama 3"
+            f"its pre-tokeniser ({listed(step.type for step in steps)}) "
+            "is not from GPT-2, SmolLM, Llama 3 or Qwen 2"
         )
+    normalisers = [step.type for step in (tokeniser.normalizer, tokeniser.piece_normalizer) if step]
+    if normalisers != (["NFC"] if name == "qwen2" else []):
+        found = f"the normaliser {listed(normalisers)}" if normalisers else "no normaliser"
+        raise InvalidTokeniser(f"it has {found} with the pre-tokeniser {name}")
     if model.continuing_subword_prefix or model.end_of_word_suffix:
         raise InvalidTokeniser("it marks the parts of words with a prefix or suffix")
     if model.ignore_merges and name != "llama-bpe":

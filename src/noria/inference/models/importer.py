@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import io
 import math
+import shutil
 import statistics
+import tempfile
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -15,11 +19,11 @@ from noria.inference.engine.program import model_program
 from noria.inference.models.errors import UnsupportedModel
 from noria.inference.models.gguf import read_gguf
 from noria.inference.models.hugging_face import read_folder
-from noria.inference.models.machine import require_disk, require_memory
+from noria.inference.models.machine import require_disk, require_memory, writing
 from noria.inference.models.names import name_of_file
 from noria.inference.models.source import Source
 from noria.inference.models.store import InstalledModel, ModelStore
-from noria.work.ids import BlobId, blob_id
+from noria.work.ids import BLOB_TAG, BlobId, blob_id, id_of_file
 from noria.work.runtimes.progress import Progress
 
 SAMPLE: Final = Path(__file__).with_name("sample.txt")
@@ -62,15 +66,24 @@ def install_source(
 ) -> InstalledModel:
     """Convert and install a model, or raise `ModelProblem`. A new model's default name is its file's."""
     require_memory(source.memory_bytes)
-    require_disk(store.folder, source.blob_bytes)
-    weights = source.convert(progress)
-    model, tokeniser = blob_id(weights), blob_id(source.tokeniser)
+    require_disk(store.folder, 2 * source.blob_bytes)
+    with ExitStack() as stack:
+        # The store needs the id first. A file without a name disappears even if the process is killed.
+        with writing(store.folder, progress):
+            weights = stack.enter_context(tempfile.TemporaryFile(dir=store.folder))
+            with open(weights.fileno(), "wb", closefd=False) as output:
+                source.write(output.write, progress)
+            weights.seek(0)
+            model = BlobId(id_of_file(BLOB_TAG, Path(f"/dev/fd/{weights.fileno()}")))
 
-    def write(blob: BlobId, size: int, path: Path) -> None:
-        path.write_bytes(weights if blob == model else source.tokeniser)
+        def write(blob: BlobId, size: int, path: Path) -> None:
+            weights.seek(0)
+            with path.open("wb") as file:
+                shutil.copyfileobj(weights if blob == model else io.BytesIO(source.tokeniser), file)
 
-    module = model_program(model, len(weights), tokeniser, len(source.tokeniser))
-    return store.install(module, write, name=name, default_name=name_of_file(source.path), progress=progress)
+        module = model_program(model, source.blob_bytes, blob_id(source.tokeniser), len(source.tokeniser))
+        default_name = name_of_file(source.path)
+        return store.install(module, write, name=name, default_name=default_name, progress=progress)
 
 
 def measure_perplexity(source: Source, model: InstalledModel, progress: Progress | None = None) -> Perplexity:
@@ -79,7 +92,7 @@ def measure_perplexity(source: Source, model: InstalledModel, progress: Progress
     before = source.float_losses(tokens, progress)
     if progress:
         progress("measuring the converted model", -1)
-    after = _core.model_losses(model.model_path.read_bytes(), tokens)
+    after = _core.model_losses(model.model_path, tokens)
     return Perplexity(_perplexity(before), _perplexity(after), len(after))
 
 

@@ -17,7 +17,7 @@ from noria.inference.models.files import (
     read_start,
     truncated,
 )
-from noria.inference.models.source import BYTES_PER_32_WEIGHTS, DIMENSIONS_MAX, TENSORS_MAX, StoredTensor
+from noria.inference.models.source import BLOCKS, DIMENSIONS_MAX, TENSORS_MAX, StoredTensor
 
 SHARDS_MAX: Final = 64
 
@@ -54,7 +54,7 @@ def read_tensors(folder: Path) -> dict[str, StoredTensor]:
             entry = decode_json(path, text, _Entry)
             begin, end = entry.data_offsets
             tensors[name] = StoredTensor(path, start + begin, entry.dtype, entry.shape)
-            if entry.dtype in BYTES_PER_32_WEIGHTS and tensors[name].size_bytes != end - begin:
+            if entry.dtype in BLOCKS and tensors[name].size_bytes != end - begin:
                 raise malformed(path, f"the size of {shown(name)} does not match its shape")
     return tensors
 

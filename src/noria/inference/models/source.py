@@ -21,13 +21,20 @@ if TYPE_CHECKING:
 
 TENSORS_MAX: Final = 1 << 14
 DIMENSIONS_MAX: Final = 8
-BYTES_PER_32_WEIGHTS: Final = {"F32": 128, "F16": 64, "BF16": 64, "Q8_0": 34, "Q4_0": 18, "Q4_1": 20}
+BLOCKS: Final = {
+    **{"F32": (1, 4), "F16": (1, 2), "BF16": (1, 2)},
+    **{"Q8_0": (32, 34), "Q4_0": (32, 18), "Q4_1": (32, 20), "Q5_0": (32, 22), "Q5_1": (32, 24)},
+    **{"Q4_K": (256, 144), "Q5_K": (256, 176), "Q6_K": (256, 210)},
+}
+"""The weights and the bytes in a block of each encoding."""
+_ARCHITECTURES: Final = {"llama": {}, "qwen2": {"biases": True}, "qwen3": {"head_norms": True}}
+_FIRST_FORMAT_BYTES_MAX: Final = 1 << 31
 
 Count = Annotated[int, msgspec.Meta(ge=1, lt=1 << 32)]
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """The shape and constants of a `llama` model, as `noria._core.ModelImport` reads them."""
+    """The shape and constants of a model, as `noria._core.ModelImport` reads them."""
 
     vocabulary: Annotated[int, msgspec.Meta(ge=1, le=1 << 20)]
     width: Count
@@ -58,13 +65,22 @@ class StoredTensor:
     @property
     def size_bytes(self) -> int:
         """The size in the file, if the encoding is supported."""
-        return math.prod(self.shape) * BYTES_PER_32_WEIGHTS[self.encoding] // 32
+        weights, size_bytes = BLOCKS[self.encoding]
+        return math.prod(self.shape) // weights * size_bytes
+
+    def read(self) -> bytes:
+        """Return the stored bytes, or raise `InvalidModelFile`."""
+        # A hostile offset may be too large to seek.
+        data = read_range(self.path, self.offset, self.size_bytes) if self.offset < 1 << 62 else b""
+        if len(data) < self.size_bytes:
+            raise truncated(self.path)
+        return data
 
 
 class Source:
     """A complete and supported model, whose weights are read on demand.
 
-    `tensors` has GGUF's names, and `tokeniser` is the tokeniser blob.
+    `tensors` has GGUF's names. `tokeniser` returns the blob for a value of `tokeniser_blob`'s ``extended``.
 
     Raises
     ------
@@ -73,7 +89,11 @@ class Source:
     """
 
     def __init__(
-        self, path: Path, settings: Settings, tensors: Mapping[str, StoredTensor], tokeniser: bytes
+        self,
+        path: Path,
+        settings: Settings,
+        tensors: Mapping[str, StoredTensor],
+        tokeniser: Callable[[bool], bytes],
     ) -> None:
         try:
             self._import = _core.ModelImport(settings)
@@ -83,18 +103,25 @@ class Source:
             path, tensors, {name: (rows, columns) for name, rows, columns in self._import.tensors()}
         )
         self.path = path
-        self.tokeniser = tokeniser
         self.blob_bytes = self._import.blob_bytes
+        has_additions = settings.biases or settings.head_norms or bool(settings.rotary_divisors)
+        self.tokeniser = tokeniser(has_additions or self.blob_bytes > _FIRST_FORMAT_BYTES_MAX)
         self.context_max = self._import.context_max
         largest = max(math.prod(tensor.shape) for tensor in tensors.values())
-        # The blob is copied once. Before that, one tensor is in memory as stored and as floats.
-        self.memory_bytes = self.blob_bytes + max(self.blob_bytes, 8 * largest)
+        # The conversion holds one tensor, as stored and as floats. Only a run needs the whole blob.
+        self.memory_bytes = max(self.blob_bytes, 8 * largest)
         self._tensors = tensors
 
     def convert(self, progress: Progress | None = None) -> bytes:
         """Return the model blob, which is the same on every machine."""
+        parts: list[bytes] = []
+        self.write(parts.append, progress)
+        return b"".join(parts)
+
+    def write(self, write: Callable[[bytes], object], progress: Progress | None = None) -> None:
+        """Pass the model blob to `write` in parts."""
         try:
-            return self._import.convert(self._reader("converting the weights", progress))
+            self._import.write(self._reader("converting the weights", progress), write)
         except ValueError as error:
             raise InvalidModelFile(f"cannot convert {self.path}: {error}") from error
 
@@ -109,20 +136,18 @@ class Source:
             if progress:
                 progress(stage, next(reads) / len(self._tensors))
             tensor = self._tensors[name]
-            data = read_range(tensor.path, tensor.offset, tensor.size_bytes)
-            if len(data) < tensor.size_bytes:
-                raise truncated(tensor.path)
-            return tensor.encoding, data
+            return tensor.encoding, tensor.read()
 
         return read
 
 
-def require_llama(path: Path, architecture: object) -> None:
-    """Refuse any other architecture by its name."""
-    if architecture != "llama":
+def architecture_settings(path: Path, architecture: str) -> dict[str, bool]:
+    """Return the `Settings` that an architecture implies, or refuse it by its name."""
+    if architecture not in _ARCHITECTURES:
         raise UnsupportedModel(
-            f"{path} has the architecture '{shown(architecture)}'; choose a 'llama' model, such as SmolLM2"
+            f"{path} has the architecture '{shown(architecture)}'; choose one of {', '.join(_ARCHITECTURES)}"
         )
+    return _ARCHITECTURES[architecture]
 
 
 def refuse_operators(path: Path, operators: Iterable[str]) -> None:
@@ -138,15 +163,16 @@ def _check_tensors(
     refuse_operators(path, (re.sub(r"^blk\.\d+\.", "blk.N.", name) for name in tensors.keys() - shapes))
     if missing := shapes.keys() - tensors:
         raise malformed(path, f"it lacks the tensors {listed(missing)}")
-    if encodings := {tensor.encoding for tensor in tensors.values()} - BYTES_PER_32_WEIGHTS.keys():
+    if encodings := {tensor.encoding for tensor in tensors.values()} - BLOCKS.keys():
         raise UnsupportedModel(
-            f"{path} stores weights as {listed(encodings)}; "
-            f"choose a file that uses only {', '.join(BYTES_PER_32_WEIGHTS)}"
+            f"{path} stores weights as {listed(encodings)}; choose a file that uses only {', '.join(BLOCKS)}"
         )
     ends: dict[Path, int] = {}
     for name, tensor in sorted(tensors.items(), key=lambda item: item[1].offset):
         if shapes[name] not in (tensor.shape, (1, *tensor.shape)):
             raise malformed(tensor.path, f"{name} has the shape {tensor.shape} instead of {shapes[name]}")
+        if tensor.shape[-1] % BLOCKS[tensor.encoding][0]:
+            raise malformed(tensor.path, f"the rows of {name} are not whole blocks of {tensor.encoding}")
         # Shared bytes would let a small file expand to a large model.
         if tensor.offset < ends.get(tensor.path, 0):
             raise malformed(tensor.path, f"{name} overlaps another tensor")
