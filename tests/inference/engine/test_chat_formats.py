@@ -72,6 +72,7 @@ def test_smollm2_lists_its_tools_and_calls():
     tools, calls = (model.tokeniser.decode(prompt_of(model, case)) for case in ("tools", "two calls"))
     assert tools.startswith("system\nYou are an expert in composing functions.")
     assert '<tools>[{"type": "function", "function": {"name": "weather"' in tools
+    assert calls.count("</tool_response>\nAnswer my question") == 1
     assert len(json.loads(calls.split("<tool_call>")[1].split("</tool_call>")[0])) == 2
 
 

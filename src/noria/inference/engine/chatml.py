@@ -40,6 +40,8 @@ _SMOLLM_TOOLS: Final = (
     '<tool_call>[\n{"name": "func_name1", "arguments": {"argument1": "value1", "argument2": "value2"}},\n'
     "... (more tool calls as required)\n]</tool_call>"
 )
+_SMOLLM_RESULTS: Final = "\nAnswer my question in plain words, using this result."
+"""SmolLM2 has no format for results. Without this sentence, it repeats them."""
 _QWEN_CALLS: Final = CallStyle("<tool_call>\n", "\n</tool_call>", "\n", "arguments")
 _SMOLLM_CALLS: Final = CallStyle("<tool_call>[", "]</tool_call>", ", ", "arguments", listed=True)
 
@@ -81,7 +83,8 @@ class ChatMl(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     def _turns(self, messages: list[Message]) -> Iterator[str]:
         for role, group in groupby(messages, lambda message: message.role):
             if role == "tool":
-                yield "user" + "".join(f"\n<tool_response>\n{m.content}\n</tool_response>" for m in group)
+                results = "".join(f"\n<tool_response>\n{m.content}\n</tool_response>" for m in group)
+                yield "user" + results + (_SMOLLM_RESULTS if self.call_style is _SMOLLM_CALLS else "")
                 continue
             for message in group:
                 text, calls = message.content, self.call_style.write(message.calls) if message.calls else ""
