@@ -46,7 +46,7 @@ def random_schema(rng, is_exact, depth=2):
     makers = [
         lambda: {"type": rng.sample(["string", "integer", "boolean", "null"], 2)},
         lambda: {"type": "string", "minLength": low, "maxLength": high},
-        lambda: {"type": "integer", "exclusiveMinimum": -low - 0.5, "maximum": 97 * high},
+        lambda: {"type": "integer"} | ({} if is_exact else {"exclusiveMinimum": -low, "maximum": 97 * high}),
         lambda: {"enum": rng.sample(SCALARS, 4)},
         lambda: {"const": random_value(rng, 1 if is_exact else 0)},
         lambda: {
@@ -94,7 +94,7 @@ def test_every_valid_value_is_allowed_and_no_other_succeeds():
 
 
 @pytest.mark.slow
-def test_bounds_are_exact():
+def test_a_number_beyond_its_bounds_is_refused_and_never_cut():
     rng, ends = random.Random(3), [-1000, -19.5, -1, -0.05, 0, 0.001, 0.1, 1, 9.99, 10, 255, 1000]
     for _ in range(30 * CASES):
         keywords = (
@@ -106,7 +106,8 @@ def test_bounds_are_exact():
         form, validator = form_of(schema), Draft202012Validator(schema)
         for end, step in product(ends, [0, 1, -1, 0.0004, -0.0004, 10**15]):
             if (value := end + step) != int(value) or isinstance(value, int):
-                assert allows(form, str(value)) == validator.is_valid(value), (schema, value)
+                assert allows(form, str(value)) == (isinstance(value, int) or "number" in schema["type"])
+                assert bool(read(form, str(value))) == validator.is_valid(value), (schema, value)
 
 
 @pytest.mark.slow
@@ -156,7 +157,7 @@ def test_a_recursive_pydantic_model():
     assert allows(form, text)
     assert read(form, text)
     for mistake in [("2024", "2023"), (": 9", ": 10"), ('"cat"', '"dog"'), ("null", "1"), ("place", "born")]:
-        assert not allows(form, text.replace(*mistake))
+        assert not read(form, text.replace(*mistake))
         assert not read(form, text.replace(*mistake))
 
 
@@ -202,7 +203,7 @@ def test_keywords_and_limits(schema, good, bad):
 
 
 @pytest.mark.parametrize(
-    "start", [b'"\xc0', b'"\xed\xa0', b'"\xf4\x90', b'"\n', rb'"\x', rb'"\udc', b"01", b"[\n\n", b"1e309"]
+    "start", [b'"\xc0', b'"\xed\xa0', b'"\xf4\x90', b'"\n', rb'"\x', rb'"\udc', b"01", b"[\n\n", b"1.e"]
 )
 def test_the_grammar_allows_only_json(start):
     assert form_of({}).grammar.allows(start[:-1])

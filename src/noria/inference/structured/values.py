@@ -1,11 +1,10 @@
 """The term for a schema. It allows every valid value, and more where it cannot express a keyword."""
 
-from fractions import Fraction
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
 from noria.inference.structured.patterns import FORMATS, pattern_term
-from noria.inference.structured.scalars import CHARACTER, CHARACTERS, Bound, number, other_key, spellings
+from noria.inference.structured.scalars import CHARACTER, CHARACTERS, INTEGER, NUMBER, other_key, spellings
 from noria.inference.structured.schema import TYPES
 from noria.inference.structured.terms import (
     NEST,
@@ -21,8 +20,6 @@ from noria.inference.structured.terms import (
 )
 
 INDENT_MAX: Final = 24
-BOUND_MAX: Final = 10**12
-"""Larger bounds are only validated. Zod gives such bounds to every integer."""
 COLON: Final = chain(":", either("", " "))
 SPACE: Final = either("", " ", chain("\n", repeat(one_of(b" \t"), 0, INDENT_MAX)))
 _KEY_START: Final = subroutine(SPACE, '"')
@@ -95,7 +92,7 @@ class Values:
             self._object(parts) if "object" in types else NOTHING,
             self._array(parts) if "array" in types else NOTHING,
             self._string(parts) if "string" in types else NOTHING,
-            self._number(parts, "number" not in types) if "integer" in types else NOTHING,
+            NUMBER if "number" in types else INTEGER if "integer" in types else NOTHING,
             either("true", "false") if "boolean" in types else NOTHING,
             "null" if "null" in types else NOTHING,
         )
@@ -109,20 +106,6 @@ class Values:
             items = [{"const": each} for each in value]
             return self._array([{"prefixItems": items, "items": False, "minItems": len(items)}])
         return (subroutine if isinstance(value, str) else either)(either(*spellings(value)))
-
-    def _number(self, parts: Parts, is_integer: bool) -> Term:
-        lows, highs = (
-            [
-                Bound(Fraction(str(value)), keyword != name)
-                for keyword in (name, f"exclusive{name.title()}")
-                for value in _all(parts, keyword)
-                if abs(value) <= BOUND_MAX
-            ]
-            for name in ("minimum", "maximum")
-        )
-        self._budget.spend(sum(100 * len(str(end.value)) for end in lows + highs))
-        high = min(highs, key=lambda end: (end.value, not end.is_open), default=None)
-        return number(max(lows, default=None), high, is_integer=is_integer)
 
     def _string(self, parts: Parts) -> Term:
         patterns = _all(parts, "pattern") + [
