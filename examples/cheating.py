@@ -70,7 +70,7 @@ class SmallerModel(WorkerPool):
                 unit.program = ordered
                 settle(outcome)
 
-            unit.program = ModelStore(Path(SMALLER).absolute()).find(SMALLER).source
+            unit.program = ModelStore(Path(SMALLER).absolute()).find(SMALLER).guided_source
             unit.settle = settle_as_ordered
         return super().put(unit, **settings)
 

@@ -36,9 +36,13 @@ def example(script, *arguments):
 
 def test_mistakes_are_named_before_any_money_moves(capsys, tmp_path, monkeypatch):
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)
+    monkeypatch.delenv("NORIA_API_KEY", raising=False)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         for arguments, words in [
             (["--budget", "0 NOR"], "--budget is 0"),
+            (["--host", "0.0.0.0"], "set NORIA_API_KEY"),
+            (["--cors-origin", "*"], "set NORIA_API_KEY"),
+            (["--cors-origin", "null"], "is no origin"),
             (["--miner", "me"], "--miner"),
             (["--receipts", __file__], "choose another folder"),
             (["--port", taken.getsockname()[1]], "the port is taken"),
@@ -82,7 +86,7 @@ def test_import_serve_chat_verify_and_catch_a_smaller_model(tmp_path, monkeypatc
                     while len(replies) < 2 or "banned" not in log.read_text():
                         replies.append(
                             client.chat.completions.create(
-                                model="tiny", messages=messages, seed=7, max_tokens=8
+                                model="tiny", messages=messages, seed=7, max_tokens=8, presence_penalty=1
                             )
                         )
                 assert "checked" in example(CHAT, "--url", url)

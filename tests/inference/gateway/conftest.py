@@ -22,15 +22,23 @@ def smaller(tmp_path_factory):
 
 
 @pytest.fixture
+def roomy(tmp_path, monkeypatch, tiny_model):
+    """A tiny model whose context holds descriptions of tools."""
+    monkeypatch.setenv("NORIA_MODELS", str(tmp_path / "models"))
+    return install_tiny(ModelStore(), "roomy", max_position_embeddings=2_048)
+
+
+@pytest.fixture
 async def serve(request, tmp_path, tiny_model, honest, monkeypatch):
     """Start a gateway and a miner for each behaviour. Of equally busy miners, the first one is chosen."""
     request.getfixturevalue("patience")
     rank = StreamingAssignment.rank.fget
-    monkeypatch.setattr(StreamingAssignment, "rank", property(lambda self: (rank(self), self.claimant.k)))
-    async with a_world(tmp_path, None, tiny_model) as world, AsyncExitStack() as stack:
+    monkeypatch.setattr(StreamingAssignment, "rank", property(lambda self: (*rank(self), self.claimant.k)))
+    async with AsyncExitStack() as stack:
 
-        async def start(*behaviours, **options):
-            served = Served(world, honest)
+        async def start(*behaviours, model=tiny_model, **options):
+            world = await stack.enter_async_context(a_world(tmp_path, None, model))
+            served = Served(world, honest if model is tiny_model else load(model))
             for behaviour in behaviours:
                 await served.add_miner(behaviour)
             await served.start(stack, **options)

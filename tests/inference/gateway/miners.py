@@ -33,7 +33,7 @@ class Pool:
 
 
 def load(model):
-    program = Sandbox(compiled_folder()).load(model.module(), blobs=model.folder)
+    program = Sandbox(compiled_folder()).load(model.guided_source.module, blobs=model.folder)
 
     def run(input, fuel_limit):
         writes = []
@@ -77,5 +77,15 @@ def with_true_hashes(behaviour, model):
             running, new = blake3(running + context.step(new, 1)), [token]
             output += RECORD.pack(token, running)
         return [], replace(outcome, output=output)
+
+    return run
+
+
+def unguided(behaviour):
+    """Ignore the grammar and the penalties."""
+
+    def run(input, fuel_limit):
+        kind, request, known = decode_input(input)
+        return behaviour(encode_input(kind, replace(request, guidance=None), known), fuel_limit)
 
     return run

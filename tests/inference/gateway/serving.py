@@ -12,6 +12,7 @@ from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.settings import GatewaySettings
 from noria.inference.gateway.standing_job import StandingJob
 from noria.market.requester.errors import NoMiners
+from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import NOR
@@ -42,6 +43,7 @@ class Served:
     def __init__(self, world, honest):
         self.world, self.local, self.receipts = world, Pool(honest), world.folder / "receipts"
         self.pools, self.names, self.jobs, self.lines, self.completions = [], [], [], [], []
+        self.is_guided, self.fuel_max = True, FORMER_FUEL_MAX
         self.truth = answer_of(honest, world.model).text
 
     async def add_miner(self, behaviour):
@@ -53,13 +55,14 @@ class Served:
     async def _open_job(self, budget):
         if not self.world.miners:
             raise NoMiners("no miner offers the model")
-        self.jobs.append(job := await self.world.job(budget))
+        self.jobs.append(job := await self.world.job(budget, guided=self.is_guided))
+        job.fuel_max = self.fuel_max
         try:
             yield job
         finally:
             await job.close()
 
-    async def start(self, stack, budget=100 * NOR, api_key=None, **settings):
+    async def start(self, stack, budget=100 * NOR, api_key=None, host="127.0.0.1", origins=(), **settings):
         self.job, tasks = StandingJob(self._open_job, budget, self.lines.append), BackgroundTasks("test")
         self.running = tasks.spawn(self.job.run())
         stack.push_async_callback(tasks.stop)
@@ -68,11 +71,14 @@ class Served:
         start = self.gateway.start
 
         def record(*arguments, **options):
-            self.completions.append(start(*arguments, **options))
-            return self.completions[-1]
+            choices = start(*arguments, **options)
+            self.completions += choices.completions
+            return choices
 
         self.gateway.start = record
-        server = HttpServer(GatewayApp(self.gateway, api_key=api_key), RpcConfig(port=0))
+        server = HttpServer(
+            GatewayApp(self.gateway, api_key=api_key, host=host, origins=origins), RpcConfig(port=0)
+        )
         server.bind()
         await server.start()
         stack.push_async_callback(server.stop)
@@ -85,10 +91,8 @@ class Served:
         await self.job.ready.wait()
 
     async def ask(self, **options):
-        defaults = {"seed": 7, "max_tokens": TOKENS, "extra_body": {"ignore_eos": True}}
-        return await self.client.chat.completions.create(
-            model="tiny", messages=MESSAGES, **defaults | options
-        )
+        defaults = {"messages": MESSAGES, "seed": 7, "max_tokens": TOKENS, "extra_body": {"ignore_eos": True}}
+        return await self.client.chat.completions.create(model=self.gateway.name, **defaults | options)
 
     async def stream(self, **options):
         return await self.ask(stream=True, stream_options={"include_usage": True}, **options)

@@ -1,5 +1,6 @@
 """Miners that lie are banned, and honest ones are not. Miner 0 answers first, and miner 1 checks."""
 
+import asyncio
 import random
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -104,10 +105,10 @@ async def test_a_false_claim_is_banned(serve, honest, fault):
 async def test_a_replacement_is_judged_with_its_predecessor(serve, honest, smaller, liars):
     first, second = (smaller if number in liars else honest for number in range(2))
     served = await serve(hanging(first, 10), second, honest)
-    completion = served.gateway.start(answer_of(honest, served.world.model).request, is_streamed=False)
+    asking = asyncio.create_task(served.ask())
     await until(lambda: served.has_tokens(10))
     await served.world.miners[0].stop()
-    assert (await completion.next_text(), served.banned) == (served.truth, liars)
+    assert ((await asking).choices[0].message.content, served.banned) == (served.truth, liars)
 
 
 async def test_ten_answers_are_checked_and_later_any_without_a_receipt(serve, honest, smaller, monkeypatch):
@@ -143,7 +144,9 @@ async def test_the_share_of_lies_that_is_caught(tiny_model, honest, smaller, mod
     }
 
     async def choose(*_, **__):
-        return SimpleNamespace(start=start), smaller if chance.random() < 0.3 else honest
+        return SimpleNamespace(
+            start=start, is_guided=True, fuel_max=10**12
+        ), smaller if chance.random() < 0.3 else honest
 
     def start(miner, order):
         async def result():

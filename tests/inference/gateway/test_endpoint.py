@@ -63,10 +63,10 @@ async def test_models_completions_and_the_stream_helper(serve, honest):
     assert (message.role, message.content) == ("assistant", served.truth)
 
 
-async def test_optional_tools_get_text_and_one_notice(serve, honest):
+async def test_legacy_functions_get_text_and_one_notice(serve, honest):
     served = await serve(honest)
     for _ in range(2):
-        reply = await served.ask(tools=[{"type": "function", "function": {"name": "now"}}])
+        reply = await served.ask(functions=[{"name": "now"}])
         assert reply.choices[0].message.content == served.truth
     assert sum("offers tools" in line for line in served.lines) == 1
 
@@ -180,3 +180,23 @@ async def test_an_unwritable_receipt_does_not_lose_the_answer(serve, honest):
     text, usage = await read(await served.stream())
     assert (text, usage.noria["receipt"]) == (served.truth, None)
     assert "cannot save the receipt" in served.lines[-2]
+
+
+async def test_allowed_pages_and_other_hosts_need_the_key(serve, honest):
+    page = "http://localhost:3000"
+    # The test's server listens on loopback, whatever the application is told.
+    served = await serve(honest, api_key="secret", host="0.0.0.0", origins=(page,))
+    served.http.headers.update({"origin": page, "host": "host.docker.internal:8080"})
+    asked = {"access-control-request-method": "POST", "access-control-request-headers": "x-stainless-os"}
+    key, body = {"authorization": "Bearer secret"}, {"prompt": "a", "max_tokens": 2, "stream": True}
+    for method, headers, expected in [
+        ("OPTIONS", asked, (200, page)),
+        ("OPTIONS", asked | {"origin": page + "0"}, (400, None)),
+        ("POST", key | {"origin": page + "0"}, (403, None)),
+        ("POST", {}, (401, page)),
+        ("POST", key, (200, page)),
+    ]:
+        response = await served.http.request(method, "completions", headers=headers, json=body)
+        assert (response.status_code, response.headers.get("access-control-allow-origin")) == expected
+    assert response.headers["access-control-expose-headers"] == "x-should-retry"
+    assert len(served.completions) == 1

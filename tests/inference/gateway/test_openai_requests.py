@@ -9,9 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.inference.engine.errors import InvalidRequest
+from noria.inference.engine.formats import Guidance
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.errors import ApiError, api_error
 from noria.inference.gateway.openai_requests import NEUTRAL_VALUES, _Body, parse_order
+from noria.inference.gateway.standing_job import Abilities
 
 BODY = {"model": "tiny", "messages": [{"role": "user", "content": "Hi"}], "seed": 1}
 REFUSALS = ApiError, InvalidRequest
@@ -24,7 +26,8 @@ def parse(tiny_model):
     def run(body):
         is_chat = isinstance(body, bytes) or "prompt" not in body
         data = body if isinstance(body, bytes) else json.dumps(BODY | body).encode()
-        return replace(parse_order(data, model, ["tiny"], is_chat=is_chat, max_tokens=99).request, salt=b"")
+        order = parse_order(data, model, ["tiny"], Abilities(), is_chat=is_chat, max_tokens=99)
+        return replace(order.requests[-1], salt=b"")
 
     return run
 
@@ -38,7 +41,8 @@ def parse(tiny_model):
         {"user": "me", "metadata": {"a": "b"}, "store": False, "a_future_field": 1, "model": "Tiny"},
         {"messages": [{"role": "user", "name": "me", "content": [{"type": "text", "text": "Hi"}]}]},
         {"messages": [{"role": "user", "content": "Hi", "tool_calls": None, "refusal": None}]},
-        {"tools": [{"type": "function", "function": {"name": "now"}}], "parallel_tool_calls": True},
+        {"tools": [{"type": "function", "function": {"name": "now"}}], "tool_choice": "none"},
+        {"top_k": -1, "repetition_penalty": 1, "reasoning_effort": "high", "parallel_tool_calls": True},
         {"tools": [{"type": "function"}], "tool_choice": "none", "functions": [{"name": "now"}]},
         {"max_tokens": -1, "temperature": 1},
         {"max_tokens": 5, "max_completion_tokens": 99},
@@ -65,9 +69,13 @@ def test_options_reach_the_request(parse):
         ("tool_choice", "required"),
         ("tool_choice", {"type": "function", "function": {"name": "now"}}),
         ("function_call", {"name": "now"}),
-        ("response_format", {"type": "json_object"}),
-        ("n", 2),
-        ("presence_penalty", 0.5),
+        ("response_format", {"type": "json_schema"}),
+        ("n", 0),
+        ("n", 65),
+        ("logprobs", 0),
+        ("top_k", -2),
+        ("repetition_penalty", 0),
+        ("presence_penalty", 2.5),
         ("temperature", "hot"),
         ("temperature", 3),
         ("seed", 2**64),
@@ -77,7 +85,8 @@ def test_options_reach_the_request(parse):
         ("messages", [{"role": "user"}]),
         ("messages", [{"role": "assistant", "content": "", "tool_calls": [{}]}]),
         ("messages", [{"role": "user", "content": [{"type": "image_url"}]}]),
-        ("prompt", ["one", "two"]),
+        ("prompt", ["one", 2]),
+        ("prompt", ["one"] * 65),
         ("prompt", [512]),
         ("prompt", None),
     ],
@@ -87,6 +96,50 @@ def test_a_refusal_names_its_field(parse, field, value):
         parse({field: value})
     error = api_error(caught.value)
     assert (error.status, error.field) == (400, field)
+
+
+def test_penalties_and_several_prompts(parse):
+    body = {"presence_penalty": 0.1, "frequency_penalty": -0.2, "repeat_penalty": 1.3, "top_k": 4}
+    assert parse(body).guidance == Guidance(100, -200, 1_300, 4)
+    assert parse({"prompt": ["a", "b"], "n": 2, "seed": -1}) == parse({"prompt": "b", "seed": 2})
+
+
+def test_each_call_needs_one_result_in_any_order(parse):
+    def results(ids):
+        calls = [{"id": id, "function": {"name": id, "arguments": ""}} for id in "ab"]
+        messages = [*BODY["messages"], {"role": "assistant", "tool_calls": calls}]
+        return parse(
+            {"messages": messages + [{"role": "tool", "tool_call_id": id, "content": id} for id in ids]}
+        )
+
+    assert results("ab") == results("ba")
+    for ids in ("", "a", "aa", "abb", "abc"):
+        with pytest.raises(InvalidRequest, match="tool_call_id"):
+            results(ids)
+
+
+def test_a_model_thinks_only_when_asked(parse, monkeypatch):
+    monkeypatch.setattr(LanguageModel, "can_think", True)
+    monkeypatch.setattr(LanguageModel, "chat_prompt", lambda *_, instruction, thinking: [int(thinking)])
+    for effort, enabled, thinks in [
+        (None, None, 0),
+        ("none", None, 0),
+        ("low", None, 1),
+        (None, True, 1),
+        ("low", False, 0),
+    ]:
+        body = {"reasoning_effort": effort, "chat_template_kwargs": {"enable_thinking": enabled}}
+        assert parse(body).prompt == (thinks,)
+
+
+def test_a_deep_schema_is_refused(parse):
+    schema = '{"items":' * 990 + "{}" + "}" * 990
+    for fields in (
+        {"response_format": {"type": "json_object", "schema": "?"}},
+        {"tools": [{"function": {"name": "f", "parameters": "?"}}]},
+    ):
+        with pytest.raises(REFUSALS):
+            parse(json.dumps(BODY | fields).replace('"?"', schema).encode())
 
 
 def test_invalid_json_is_refused(parse):
@@ -104,7 +157,7 @@ VALUES = st.recursive(
 )
 
 
-@given(st.sampled_from([*_Body.__struct_fields__, "n"]), VALUES)
+@given(st.sampled_from(_Body.__struct_fields__), VALUES)
 def test_any_value_gives_a_request_that_fits_or_a_refusal(parse, field, value):
     with suppress(*REFUSALS):
         request = parse({field: value})

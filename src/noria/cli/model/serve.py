@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -11,7 +12,15 @@ import typer
 from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import MaxPriceOption, NodeOption, address_option, amount_option
-from noria.inference.gateway.settings import MAX_TOKENS, CheckerKind, CheckMode, GatewaySettings
+from noria.cli.shared.server_options import CorsOption
+from noria.inference.gateway.settings import (
+    HOST,
+    MAX_TOKENS,
+    CheckerKind,
+    CheckMode,
+    GatewaySettings,
+    is_loopback,
+)
 
 EXAMPLES: Final = examples(
     'noria model serve smollm2 --budget "1 NOR"',
@@ -23,13 +32,17 @@ ANSWERS_PER_MINER: Final = 2
 
 def serve_model(
     model: Annotated[
-        str, typer.Argument(help="Name or id of an installed model, or smollm2.", metavar="MODEL")
+        str, typer.Argument(help="Name or id of an installed model, or a built-in name.", metavar="MODEL")
     ],
     budget: Annotated[
         str,
         typer.Option(help="Spending limit for all answers. The unspent part is refunded.", metavar="AMOUNT"),
     ] = "1 NOR",
-    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port on 127.0.0.1, or 0 for any.")] = 8080,
+    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on, or 0 for any.")] = 8080,
+    host: Annotated[
+        str, typer.Option(help="Address to listen on. Any but loopback needs NORIA_API_KEY.")
+    ] = HOST,
+    cors_origin: CorsOption = None,
     check: Annotated[
         CheckMode,
         typer.Option(
@@ -70,6 +83,12 @@ def serve_model(
     api_key = os.environ.get(API_KEY_VARIABLE)
     if api_key is not None and not ((api_key := api_key.strip()) and api_key.isascii()):
         raise BadArgument(f"{API_KEY_VARIABLE} is empty or not ASCII: set another key, or unset it")
+    origins = tuple(map(_origin, cors_origin or ()))
+    if api_key is None and ("*" in origins or not is_loopback(host)):
+        option = "--cors-origin '*'" if "*" in origins else f"--host {host!r}"
+        raise BadArgument(
+            f"{option} lets strangers spend your budget: set {API_KEY_VARIABLE} to a long secret"
+        )
     if receipts is not None:
         receipts = receipts.expanduser().absolute()
         try:
@@ -82,4 +101,11 @@ def serve_model(
     from noria.cli.model.serve_process import Service, serve
 
     settings = GatewaySettings(check, checker, receipts, ANSWERS_PER_MINER * (len(named) or miners))
-    serve(model, Service(node, wei, miners, named, price, port, max_tokens, settings, api_key))
+    serve(model, Service(node, wei, miners, named, price, host, port, origins, max_tokens, settings, api_key))
+
+
+def _origin(text: str) -> str:
+    # This excludes "null", which any page can send.
+    if not re.fullmatch(r"\*|[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+/?", text.lower()):
+        raise BadArgument(f"--cors-origin {text!r} is no origin: write it like http://localhost:3000")
+    return text.lower().removesuffix("/")

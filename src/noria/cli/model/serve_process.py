@@ -9,7 +9,6 @@ import signal
 import sys
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass, field
-from typing import Final
 
 import uvloop
 
@@ -24,7 +23,7 @@ from noria.inference.gateway.app import GatewayApp
 from noria.inference.gateway.errors import LOGGER
 from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.hiring import open_model_job
-from noria.inference.gateway.settings import CheckerKind, GatewaySettings
+from noria.inference.gateway.settings import HOST, CheckerKind, GatewaySettings, is_loopback
 from noria.inference.gateway.standing_job import StandingJob
 from noria.inference.models.builtin import resolve_model
 from noria.inference.models.store import InstalledModel, ModelStore
@@ -38,8 +37,6 @@ from noria.rpc.http.server import HttpServer, check_address
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import stderr_progress
 
-HOST: Final = "127.0.0.1"
-
 
 @dataclass(frozen=True, slots=True)
 class Service:
@@ -50,7 +47,9 @@ class Service:
     miners: int
     named: tuple[Address, ...]
     max_price: Wei | None
+    host: str
     port: int
+    origins: tuple[str, ...]
     max_tokens: int
     settings: GatewaySettings
     api_key: str | None = field(repr=False)
@@ -62,7 +61,7 @@ def serve(name: str, service: Service) -> None:
     logging.basicConfig(format="%(message)s")
     if os.environ.get(DEBUG_VARIABLE) == "1":
         LOGGER.setLevel(logging.DEBUG)
-    check_address(HOST, service.port)
+    check_address(service.host, service.port)
     with stderr_progress() as progress:
         model = resolve_model(name, ModelStore(), progress=progress)
     with suppress(asyncio.CancelledError):
@@ -88,16 +87,23 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
                 max_price=service.max_price,
                 named=service.named,
                 notify=_note,
+                guided=True,
             )
 
         job, local = (
             StandingJob(open_job, service.budget, _note),
-            PoolExecution(model.source, compiled_folder()),
+            PoolExecution(model.guided_source, compiled_folder(), requester=wallet.address),
         )
         stack.callback(local.close)
         gateway = Gateway(model, job, local, service.settings, _note)
-        app = GatewayApp(gateway, max_tokens=service.max_tokens, api_key=service.api_key)
-        server = HttpServer(app, RpcConfig(host=HOST, port=service.port))
+        app = GatewayApp(
+            gateway,
+            max_tokens=service.max_tokens,
+            api_key=service.api_key,
+            host=service.host,
+            origins=service.origins,
+        )
+        server = HttpServer(app, RpcConfig(host=service.host, port=service.port))
         server.bind()
         await server.start()
         tasks = BackgroundTasks("serve-model", expected=(Exception,))
@@ -105,10 +111,17 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
         stack.push_async_callback(server.stop)
         stack.push_async_callback(gateway.stop)
         _privacy_notice(service.settings)
+        if not is_loopback(service.host):
+            _note("the traffic is plain HTTP, so the network can read key and text: put a TLS proxy in front")
         tasks.spawn(local.prepare())
-        tasks.spawn(_announce(job, model.name, f"http://{HOST}:{server.port}/v1"))
+        tasks.spawn(_announce(job, model.name, _url(service.host, server.port)))
         # The job must outlive the requests.
         await asyncio.shield(tasks.spawn(job.run()))
+
+
+def _url(host: str, port: int) -> str:
+    host = {"": HOST, "0.0.0.0": HOST, "::": "::1"}.get(host, host)
+    return f"http://[{host}]:{port}/v1" if ":" in host else f"http://{host}:{port}/v1"
 
 
 def _privacy_notice(settings: GatewaySettings) -> None:

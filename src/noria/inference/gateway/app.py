@@ -9,26 +9,44 @@ import time
 from typing import Any, Final
 
 from starlette.datastructures import Headers
+from starlette.middleware.cors import CORSMiddleware
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from noria.inference.gateway.completion import Completion
-from noria.inference.gateway.errors import ApiError, api_error
+from noria.inference.gateway.choices import Choices
+from noria.inference.gateway.errors import ApiError, OutdatedMiners, api_error
 from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.openai_requests import parse_order, require_model
 from noria.inference.gateway.openai_responses import Reply
-from noria.inference.gateway.settings import MAX_TOKENS
+from noria.inference.gateway.settings import HOST, MAX_TOKENS, is_loopback
+from noria.inference.gateway.standing_job import Abilities
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_SECONDS: Final = 30.0
-_LOCAL_HOST: Final = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
+_LOCAL_HOST: Final = re.compile(r"(localhost|127(\.[0-9]{1,3}){3}|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
 
 
 class GatewayApp:
-    """OpenAI's interface to a gateway. `max_tokens` applies to requests that set no limit."""
+    """OpenAI's interface to a gateway. `max_tokens` applies to requests that set no limit.
 
-    def __init__(self, gateway: Gateway, *, max_tokens: int = MAX_TOKENS, api_key: str | None = None) -> None:
+    Pages from `origins` may call it. If `host` is not loopback, the key replaces the check of `Host`.
+    """
+
+    def __init__(
+        self,
+        gateway: Gateway,
+        *,
+        max_tokens: int = MAX_TOKENS,
+        api_key: str | None = None,
+        host: str = HOST,
+        origins: tuple[str, ...] = (),
+    ) -> None:
+        self._origins, self._takes_any_host = origins, api_key is not None and not is_loopback(host)
+        # OpenAI's clients add headers of their own.
+        self._cors = CORSMiddleware(
+            self._answer, origins, ["GET", "POST"], allow_headers=["*"], expose_headers=["x-should-retry"]
+        )
         self._gateway, self._max_tokens, self._api_key = gateway, max_tokens, api_key
         self._names = gateway.name, gateway.model_id
         self._description = {
@@ -42,6 +60,9 @@ class GatewayApp:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
+        await (self._cors if self._origins else self._answer)(scope, receive, send)
+
+    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await send({"type": "websocket.close"})
             return
@@ -63,13 +84,12 @@ class GatewayApp:
 
     def _guard(self, headers: Headers) -> None:
         # Browsers send an origin with every POST. A page that rebinds its name still sends that name.
-        if "origin" in headers:
-            message = (
-                "a request with an Origin header may come from any web page: call from a program instead"
-            )
+        if "origin" in headers and not self._cors.is_allowed_origin(headers["origin"]):
+            message = "the Origin header names a web page that may not call: allow it with --cors-origin"
             raise ApiError(403, "origin_forbidden", message)
-        if not _LOCAL_HOST.fullmatch(",".join(headers.getlist("host"))):
-            raise ApiError(403, "host_forbidden", "the Host header is not local: use 127.0.0.1 or localhost")
+        if not self._takes_any_host and not _LOCAL_HOST.fullmatch(",".join(headers.getlist("host"))):
+            message = "the Host header is not local: use 127.0.0.1 or localhost, or serve with --host"
+            raise ApiError(403, "host_forbidden", message)
         key = headers.get("authorization", "").partition(" ")[2].strip()
         if self._api_key is not None and not secrets.compare_digest(key.encode(), self._api_key.encode()):
             raise ApiError(401, "invalid_api_key", "the API key is wrong: send the gateway's NORIA_API_KEY")
@@ -86,26 +106,38 @@ class GatewayApp:
         return self._description
 
     async def _complete(self, request: Request, send: Send, *, is_chat: bool) -> None:
-        body, model = await _read_body(request), self._gateway.model
-        order = await asyncio.to_thread(
-            parse_order, body, model, self._names, is_chat=is_chat, max_tokens=self._max_tokens
-        )
-        if order.offers_tools:
-            self._gateway.note_unused_tools()
-        completion = self._gateway.start(order.request, is_streamed=order.is_streamed)
-        reply = Reply(order, completion, *self._names)
-        watcher = asyncio.create_task(_cancel_on_disconnect(request, completion))
+        body, abilities = await _read_body(request), self._gateway.abilities
         try:
-            # The headers wait for the first text, so that an early failure gets its own status.
-            text = await completion.next_text()
+            await self._reply(request, send, body, abilities, is_chat=is_chat)
+        except OutdatedMiners as error:
+            if error.is_paid or abilities == self._gateway.abilities:
+                raise
+            # A new job has older miners. They may do, with fewer tokens and without optional tools.
+            await self._reply(request, send, body, self._gateway.abilities, is_chat=is_chat)
+
+    async def _reply(
+        self, request: Request, send: Send, body: bytes, abilities: Abilities, *, is_chat: bool
+    ) -> None:
+        model = self._gateway.model
+        order = await asyncio.to_thread(
+            parse_order, body, model, self._names, abilities, is_chat=is_chat, max_tokens=self._max_tokens
+        )
+        if order.has_unused_tools:
+            self._gateway.note_unused_tools()
+        choices = self._gateway.start(order.requests, order.form, is_streamed=order.is_streamed)
+        reply = Reply(order, choices, *self._names)
+        watcher = asyncio.create_task(_cancel_on_disconnect(request, choices))
+        try:
             if order.is_streamed:
+                # The headers wait for the first part, so that an early failure gets its own status.
+                events = reply.events(await choices.next_part())
                 headers = {"content-type": "text/event-stream", "cache-control": "no-cache"}
-                await StreamingResponse(reply.events(text), headers=headers).stream_response(send)
+                await StreamingResponse(events, headers=headers).stream_response(send)
             else:
-                await JSONResponse(reply.whole())(request.scope, request.receive, send)
+                await JSONResponse(await reply.whole())(request.scope, request.receive, send)
         finally:
             watcher.cancel()
-            completion.cancel()
+            choices.cancel()
 
 
 def _require_method(request: Request, method: str) -> None:
@@ -128,7 +160,7 @@ async def _read_body(request: Request) -> bytes:
     return bytes(body)
 
 
-async def _cancel_on_disconnect(request: Request, completion: Completion) -> None:
+async def _cancel_on_disconnect(request: Request, choices: Choices) -> None:
     while (await request.receive())["type"] != "http.disconnect":
         pass
-    completion.cancel()
+    choices.cancel()

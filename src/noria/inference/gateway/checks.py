@@ -11,7 +11,7 @@ from typing import Final
 from noria.inference.engine.errors import InvalidOutput
 from noria.inference.engine.units import CheckUnit
 from noria.inference.gateway.settings import CheckerKind, CheckMode, GatewaySettings
-from noria.inference.gateway.standing_job import StandingJob
+from noria.inference.gateway.standing_job import StandingJob, can_run
 from noria.inference.streaming.unit_stream import StreamOrder
 from noria.market.requester.errors import JobError
 from noria.market.requester.verification.local_execution import LocalExecution
@@ -108,6 +108,8 @@ class Checker:
         try:
             job, miner = await self._job.choose_hired(check.fuel_limit, involved, wait_seconds=0)
         except JobError:
+            return
+        if not can_run(job, check.input, check.fuel_limit):
             return
         stream = job.start(miner, StreamOrder(check.input, check.fuel_limit))
         try:

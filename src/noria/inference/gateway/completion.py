@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from noria.inference.engine.answer import Answer
@@ -12,10 +12,12 @@ from noria.inference.engine.errors import Disagreement, InvalidOutput
 from noria.inference.engine.formats import RECORD, VERDICT
 from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.gateway.checks import Checker, Contribution, Inquiry
-from noria.inference.gateway.errors import ApiError
+from noria.inference.gateway.errors import ApiError, OutdatedMiners
 from noria.inference.gateway.settings import CheckMode
-from noria.inference.gateway.standing_job import StandingJob
+from noria.inference.gateway.standing_job import StandingJob, can_run
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
+from noria.inference.structured.errors import InvalidAnswer
+from noria.inference.structured.form import AnswerForm, Delta
 from noria.market.requester.errors import JobClosed, JobError, MinerLost, NoMiners, UnitCancelled
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Address
@@ -26,7 +28,7 @@ LOSSES_MAX: Final = 2
 
 
 class Completion:
-    """An answer in the making. `run` produces it, and one reader takes its text from `next_text`.
+    """An answer in the making. `run` produces it, and `emit` gets its parts and then None or an error.
 
     Attributes
     ----------
@@ -41,10 +43,18 @@ class Completion:
     """
 
     def __init__(
-        self, answer: Answer, job: StandingJob, checker: Checker, mode: CheckMode, *, is_streamed: bool
+        self,
+        answer: Answer,
+        form: AnswerForm | None,
+        job: StandingJob,
+        checker: Checker,
+        mode: CheckMode,
+        emit: Callable[[Delta | ApiError | None], None],
+        *,
+        is_streamed: bool,
     ) -> None:
-        self.answer = answer
-        self.contributions: list[Contribution] = []
+        self._form, self._emit = form, emit
+        self._begin(answer)
         self.cost = 0
         self.is_checked = self.is_cancelled = False
         self.signed: tuple[bytes, VerifiedResult] | None = None
@@ -52,16 +62,20 @@ class Completion:
         self.receipt_file: str | None = None
         self._job, self._checker, self._mode = job, checker, mode
         self._is_live = is_streamed and mode is not CheckMode.BEFORE
-        self._texts: asyncio.Queue[str | ApiError | None] = asyncio.Queue()
+        self._has_emitted = False
         self._stream: UnitStream | None = None
         self._losses: Counter[Address] = Counter()
 
-    async def next_text(self) -> str | None:
-        """Return the next part of the text, or None at its end. Raise `ApiError` if the answer fails."""
-        text = await self._texts.get()
-        if isinstance(text, ApiError):
-            raise text
-        return text
+    def _begin(self, answer: Answer) -> None:
+        self.answer = answer
+        self.contributions: list[Contribution] = []
+        self._reader, self._read_characters = self._form.reader() if self._form else None, 0
+        self._rest = Delta()
+
+    @property
+    def is_paid(self) -> bool:
+        """Whether a miner has charged for the answer, or is still working on it."""
+        return self.cost > 0 or self._stream is not None
 
     def cancel(self) -> None:
         """Stop the miner. The tokens so far are still paid, and checked like any answer."""
@@ -71,43 +85,66 @@ class Completion:
 
     def end(self, error: ApiError | None) -> None:
         """Give the reader the withheld text and the end, or else the error."""
-        if error is None and not self._is_live:
-            self._texts.put_nowait(self.answer.text)
-        self._texts.put_nowait(error)
+        if error is None and self._rest != Delta():
+            self._emit(self._rest)
+        self._emit(error)
 
-    async def run(self) -> None:
-        """Finish the answer unless it is cancelled, or raise `ApiError` or `JobError`."""
+    async def run(self, prefer: Address | None) -> None:
+        """Finish the answer unless it is cancelled, or raise `ApiError`, `InvalidAnswer` or `JobError`."""
         try:
-            await self._finish()
-        except JobError:
+            await self._finish(prefer)
+        except (JobError, OutdatedMiners):
             # A miner must not escape all checks by never finishing an answer.
             if self.contributions:
                 await self._check({})
             raise
 
-    async def _finish(self) -> None:
+    async def _finish(self, prefer: Address | None) -> None:
         for _ in range(ATTEMPTS_MAX):
             if not self.is_cancelled:
-                await self._attempt()
+                await self._attempt(None if self._losses else prefer)
             if not (self.is_cancelled or self.answer.finish_reason):
+                continue
+            try:
+                if not self.is_cancelled:
+                    self._rest = await asyncio.to_thread(self._read_rest) if self._reader else self._read()
+            except InvalidAnswer:
+                # Only a check tells the model's failure from a miner that ignores the grammar.
+                if await self._check({}):
+                    raise
                 continue
             if not self._needs_check() or await self._check({}):
                 return
         raise NoMiners(f"{ATTEMPTS_MAX} attempts did not finish the answer: try again later")
 
-    async def _attempt(self) -> None:
+    def _read(self) -> Delta:
+        text, self._read_characters = self.answer.text[self._read_characters :], len(self.answer.text)
+        return self._reader.feed(text) if self._reader else Delta(text)
+
+    def _read_rest(self) -> Delta:
+        assert self._reader is not None
+        unread = self._read()
+        last = self._reader.finish(self.answer.tokens[-1] not in self.answer.request.ends)
+        return Delta(unread.content + last.content, unread.reasoning + last.reasoning, last.calls)
+
+    async def _attempt(self, prefer: Address | None) -> None:
         """Let one miner write as much as it will."""
         answer, known = self.answer, len(self.answer.tokens)
         unit, verdict = AnswerUnit(answer), bytearray()
         unreliable = {miner for miner, losses in self._losses.items() if losses >= LOSSES_MAX}
-        job, miner = await self._job.choose(unit.fuel_bound_at(VERDICT.size + RECORD.size), unreliable)
+        job, miner = await self._job.choose(
+            unit.fuel_bound_at(VERDICT.size + RECORD.size), unreliable, prefer
+        )
         if self.is_cancelled:
             return
+        if not can_run(job, unit.input, unit.fuel_limit):
+            raise OutdatedMiners
 
         def take(data: bytes) -> None:
             verdict.extend(data[: VERDICT.size - len(verdict)])
-            if (text := unit.feed(data)) and self._is_live:
-                self._texts.put_nowait(text)
+            if unit.feed(data) and self._is_live and (part := self._read()) != Delta():
+                self._has_emitted = True
+                self._emit(part)
 
         order = StreamOrder(unit.input, unit.fuel_limit, unit.fuel_bound_at, RECORD.size, on_output=take)
         self._stream = stream = job.start(miner, order)
@@ -128,6 +165,7 @@ class Completion:
             await self._check({miner: bytes(verdict)})
         finally:
             self.cost += stream.cost
+            self._stream = None
         if len(answer.tokens) > known:
             self.contributions.append(Contribution(miner, CheckUnit(answer)))
 
@@ -154,11 +192,11 @@ class Completion:
         if self.signed is not None:
             self.rejected.append(self.signed)
             self.signed = None
-        if self._is_live and self.answer.text:
+        if self._has_emitted:
             raise ApiError(
                 502,
                 "invalid_answer",
                 "the text so far is not the model's, and its miner is now banned: discard it and ask again",
             )
-        self.answer, self.contributions = Answer(self.answer.model, self.answer.request), []
+        self._begin(Answer(self.answer.model, self.answer.request))
         return False

@@ -6,6 +6,7 @@ import logging
 from typing import Any, Final
 
 from noria.inference.engine.errors import InvalidRequest, PromptTooLong
+from noria.inference.structured.errors import InvalidAnswer
 from noria.market.requester.errors import BudgetSpent, JobError
 
 LOGGER: Final = logging.getLogger("noria.gateway")
@@ -33,6 +34,18 @@ class ApiError(Exception):
         return {"error": {"message": str(self), "type": kind, "param": self.field, "code": self.code}}
 
 
+class OutdatedMiners(ApiError):
+    """The job's miners cannot run a request."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            400,
+            "outdated_miners",
+            "the hired miners are too old for tool calls, JSON, penalties, `top_k` or so many tokens: "
+            "leave these out, or start the gateway again with newer miners (--miner)",
+        )
+
+
 def api_error(error: Exception) -> ApiError:
     """Translate any failure of a request."""
     match error:
@@ -42,6 +55,10 @@ def api_error(error: Exception) -> ApiError:
             return ApiError(400, "context_length_exceeded", str(error), error.field)
         case InvalidRequest():
             return ApiError(400, "invalid_value", str(error), error.field)
+        case InvalidAnswer():
+            failure = ApiError(422, "incomplete_answer" if error.is_cut else "malformed_answer", str(error))
+            failure.is_paid = True
+            return failure
         case BudgetSpent():
             return ApiError(402, "insufficient_quota", str(error))
         case JobError():

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from noria.client.receipt_files import JobReceipt
@@ -11,11 +12,14 @@ from noria.inference.engine.answer import Answer
 from noria.inference.engine.formats import Request
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.checks import Checker
+from noria.inference.gateway.choices import Choices
 from noria.inference.gateway.completion import Completion
+from noria.inference.gateway.conversations import Conversations
 from noria.inference.gateway.errors import ApiError, api_error
 from noria.inference.gateway.settings import GatewaySettings
-from noria.inference.gateway.standing_job import StandingJob
+from noria.inference.gateway.standing_job import Abilities, StandingJob
 from noria.inference.models.store import InstalledModel
+from noria.inference.structured.form import AnswerForm
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
@@ -41,52 +45,66 @@ class Gateway:
         self.model = LanguageModel.open(installed)
         self._job, self._settings, self._notify = job, settings, notify
         self._checker = Checker(job, local, settings, notify)
+        self._conversations = Conversations()
         self._turns = asyncio.Semaphore(settings.concurrency)
         self._tasks = BackgroundTasks("gateway")
         self._is_stopping = self._has_noted_tools = False
 
-    def start(self, request: Request, *, is_streamed: bool) -> Completion:
-        """Begin an answer, or raise `ApiError`. Its task outlives the reader, so no check is skipped."""
+    @property
+    def abilities(self) -> Abilities:
+        """What the miners can run. A new job may change this at any time."""
+        return self._job.abilities
+
+    def start(self, requests: Sequence[Request], form: AnswerForm | None, *, is_streamed: bool) -> Choices:
+        """Begin all answers, or raise `ApiError`. Their tasks outlive the reader, so no check is skipped."""
         if self._is_stopping:
             raise _stopping()
-        if len(self._tasks) >= REQUESTS_MAX:
-            raise _busy(f"{REQUESTS_MAX} requests are waiting")
-        completion = Completion(
-            Answer(self.model, request),
-            self._job,
-            self._checker,
-            self._settings.check,
-            is_streamed=is_streamed,
-        )
-        task = self._tasks.spawn(self._complete(completion))
-        task.add_done_callback(lambda _: completion.end(_stopping() if task.cancelled() else task.result()))
-        return completion
+        if len(self._tasks) + len(requests) > REQUESTS_MAX:
+            raise _busy(f"{len(self._tasks)} of at most {REQUESTS_MAX} answers are waiting")
+        choices, mode = Choices(), self._settings.check
+        for index, request in enumerate(requests):
+            answer, emit = Answer(self.model, request), partial(choices.put, index)
+            completion = Completion(
+                answer, form, self._job, self._checker, mode, emit, is_streamed=is_streamed
+            )
+            choices.completions.append(completion)
+            self._tasks.spawn(self._complete(completion, choices)).add_done_callback(
+                partial(_end, completion)
+            )
+        return choices
 
     def note_unused_tools(self) -> None:
         """Tell the user once that the model never sees the tools that a client offers."""
         if not self._has_noted_tools:
             self._has_noted_tools = True
-            self._notify("a client offers tools, but the model cannot call them and answers in text")
+            self._notify(
+                "a client offers tools that the model never sees: calls need functions in a chat's `tools`, "
+                "current miners and no `ignore_eos`"
+            )
 
     async def stop(self) -> None:
         """Fail all requests in progress, and refuse new ones."""
         self._is_stopping = True
         await self._tasks.stop()
 
-    async def _complete(self, completion: Completion) -> ApiError | None:
+    async def _complete(self, completion: Completion, choices: Choices) -> ApiError | None:
         try:
-            async with asyncio.timeout(QUEUE_SECONDS):
+            # Later choices are next in the queue, and must not fail because the earlier ones take long.
+            async with asyncio.timeout(QUEUE_SECONDS if completion is choices.completions[0] else None):
                 await self._turns.acquire()
         except TimeoutError:
+            choices.cancel()
             return _busy(f"the miners were busy for {QUEUE_SECONDS:g} s")
-        failure = None
+        failure, prompt = None, completion.answer.request.prompt
         try:
-            await completion.run()
+            await completion.run(self._conversations.take(prompt))
         except Exception as error:
             failure = api_error(error)
-            failure.is_paid = completion.cost > 0
+            choices.cancel()
         finally:
             self._turns.release()
+        if completion.contributions:
+            self._conversations.remember(prompt, completion.contributions[-1].miner)
         for number, signed in enumerate(completion.rejected, 1):
             if path := await self._save(*signed, f"invalid/{{}}-{number}.json"):
                 self._notify(f"saved the receipt of the invalid answer as {path}")
@@ -106,6 +124,10 @@ class Gateway:
             self._notify(f"cannot save the receipt {path}: {error.strerror}")
             return None
         return str(path)
+
+
+def _end(completion: Completion, task: asyncio.Task[ApiError | None]) -> None:
+    completion.end(_stopping() if task.cancelled() else task.result())
 
 
 def _summary(completion: Completion) -> str:

@@ -5,26 +5,35 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import msgspec
 
 from noria.inference.engine.errors import InvalidRequest
-from noria.inference.engine.formats import Request
+from noria.inference.engine.formats import BEST, SALT_BYTES, Request
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.errors import ApiError
-from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
+from noria.inference.gateway.openai_chat import (
+    FormatField,
+    MessageField,
+    ToolChoice,
+    ToolField,
+    demands_call,
+    read_format,
+    read_messages,
+    read_tools,
+)
+from noria.inference.gateway.standing_job import Abilities
+from noria.inference.structured.form import AnswerForm
 from noria.primitives.json_limits import is_deep
 
+CHOICES_MAX: Final = 64
 SEED_BITS: Final = 53
 """A random seed must survive a client that reads JSON numbers as floats."""
 NEUTRAL_VALUES: Final[dict[str, tuple[object, ...]]] = {
-    "n": (1,),
     "best_of": (1,),
-    "tool_choice": ("none", "auto"),
     "function_call": ("none", "auto"),
-    "response_format": ({"type": "text"},),
     "modalities": (["text"],),
     "audio": (),
     "web_search_options": (),
@@ -33,32 +42,15 @@ NEUTRAL_VALUES: Final[dict[str, tuple[object, ...]]] = {
     "logit_bias": ({},),
     "echo": (False,),
     "suffix": ("",),
-    "frequency_penalty": (0,),
-    "presence_penalty": (0,),
-    "repetition_penalty": (1,),
-    "repeat_penalty": (1,),
-    "top_k": (0, -1),
     "min_p": (0,),
     "grammar": ("",),
     "json_schema": (),
 }
-"""Unsupported fields, and the values besides null that ask for nothing. Many clients always send those.
-
-`tools` and `functions` only offer calls. Text is a valid answer unless the choice demands a call.
-"""
-_CHOICES: Final = ("tool_choice", "function_call")
+"""Unsupported fields, and the values besides null that ask for nothing. Many clients always send those."""
 
 
-class _Part(msgspec.Struct):
-    type: str
-    text: str | None = None
-
-
-class _Message(msgspec.Struct):
-    role: str
-    content: str | list[_Part] | None = None
-    tool_calls: list[Any] | None = None
-    function_call: dict[str, Any] | None = None
+class _TemplateOptions(msgspec.Struct):
+    enable_thinking: bool | None = None
 
 
 class _StreamOptions(msgspec.Struct):
@@ -67,7 +59,7 @@ class _StreamOptions(msgspec.Struct):
 
 class _Body(msgspec.Struct):
     model: str | None = None
-    messages: list[_Message] | None = None
+    messages: list[MessageField] | None = None
     prompt: str | list[str | int | list[int]] | None = None
     max_tokens: int | None = None
     max_completion_tokens: int | None = None
@@ -76,7 +68,18 @@ class _Body(msgspec.Struct):
     top_p: float | None = None
     stop: str | list[str] | None = None
     ignore_eos: bool | None = None
-    tools: list[dict[str, Any]] | None = None
+    n: int | None = None
+    presence_penalty: float | None = None
+    frequency_penalty: float | None = None
+    repetition_penalty: float | None = None
+    repeat_penalty: float | None = None
+    top_k: int | None = None
+    reasoning_effort: str | None = None
+    chat_template_kwargs: _TemplateOptions | None = None
+    response_format: FormatField | None = None
+    tools: list[ToolField] | None = None
+    tool_choice: ToolChoice = None
+    parallel_tool_calls: bool | None = None
     functions: list[dict[str, Any]] | None = None
     stream: bool | None = None
     stream_options: _StreamOptions | None = None
@@ -84,36 +87,74 @@ class _Body(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """A valid request with a fresh salt, and the form of the response that the client wants."""
+    """A valid request for each choice, and the form of the response that the client wants."""
 
-    request: Request
+    requests: tuple[Request, ...]
+    form: AnswerForm | None
+    prompt_tokens: int
     is_chat: bool
     is_streamed: bool
     streams_usage: bool
-    offers_tools: bool = False
+    has_unused_tools: bool
 
 
 def parse_order(
-    data: bytes, model: LanguageModel, names: Sequence[str], *, is_chat: bool, max_tokens: int
+    data: bytes,
+    model: LanguageModel,
+    names: Sequence[str],
+    abilities: Abilities,
+    *,
+    is_chat: bool,
+    max_tokens: int,
 ) -> Order:
     """Parse and tokenise a body, or raise `ApiError` or `InvalidRequest`. `max_tokens` is the default."""
     body = _decode(data)
     if body.model:
         require_model(body.model, names)
+    offered = body.tools or []
+    can_call = is_chat and abilities.is_guided and model.tokeniser.settings.ends and not body.ignore_eos
+    if not (can_call or demands_call(body.tool_choice)):
+        body.tools = None
+    try:
+        prompts, form = _chat_prompts(body, model) if is_chat else (_text_prompts(body, model), None)
+    except RecursionError:
+        raise InvalidRequest("body", "a schema is nested too deeply: simplify it") from None
+    copies, most = 1 if body.n is None else body.n, CHOICES_MAX // len(prompts)
+    if not 1 <= copies <= most:
+        raise InvalidRequest("n", f"`n` is out of range: choose from 1 to {most}")
     limit = body.max_tokens if body.max_completion_tokens is None else body.max_completion_tokens
-    request = model.request(
-        _chat_prompt(body, model) if is_chat else _text_prompt(body, model),
-        # Clients of llama.cpp and LM Studio send -1 for the default.
-        max_tokens=max_tokens if limit in (None, -1) else limit,
-        seed=secrets.randbits(SEED_BITS) if body.seed is None else body.seed,
-        temperature=1 if body.temperature is None else body.temperature,
-        top_p=1 if body.top_p is None else body.top_p,
-        stop=[body.stop] if isinstance(body.stop, str) else body.stop or (),
-        ignore_end=bool(body.ignore_eos),
-        fuel_max=FORMER_FUEL_MAX,
+    repetition = body.repeat_penalty if body.repetition_penalty is None else body.repetition_penalty
+    seed = secrets.randbits(SEED_BITS) if body.seed is None else body.seed
+    requests: list[Request] = []
+    for prompt in prompts:
+        request = model.request(
+            prompt,
+            # Clients of llama.cpp and LM Studio send -1 for the default.
+            max_tokens=max_tokens if limit in (None, -1) else limit,
+            seed=seed,
+            temperature=1 if body.temperature is None else body.temperature,
+            top_p=1 if body.top_p is None else body.top_p,
+            stop=body.stop or (),
+            ignore_end=bool(body.ignore_eos),
+            fuel_max=abilities.fuel_max,
+            presence_penalty=body.presence_penalty or 0,
+            frequency_penalty=body.frequency_penalty or 0,
+            repetition_penalty=1 if repetition is None else repetition,
+            top_k=BEST if body.top_k == -1 else body.top_k or BEST,
+            grammar=form.grammar if form else None,
+        )
+        for _ in range(copies):
+            salt = secrets.token_bytes(SALT_BYTES)
+            requests.append(replace(request, seed=(seed + len(requests)) % 2**64, salt=salt))
+    return Order(
+        tuple(requests),
+        form,
+        prompt_tokens=sum(map(len, prompts)),
+        is_chat=is_chat,
+        is_streamed=bool(body.stream),
+        streams_usage=bool(body.stream_options and body.stream_options.include_usage),
+        has_unused_tools=bool(body.functions) or any(not (can_call and each.function) for each in offered),
     )
-    streams_usage = bool(body.stream_options and body.stream_options.include_usage)
-    return Order(request, is_chat, bool(body.stream), streams_usage, bool(body.tools or body.functions))
 
 
 def require_model(name: str, names: Sequence[str]) -> None:
@@ -133,11 +174,11 @@ def _decode(data: bytes) -> _Body:
             400, "invalid_json", f"the body is invalid ({error}): send a JSON object in UTF-8"
         ) from None
     for name, neutral in NEUTRAL_VALUES.items():
-        if fields.get(name) not in (None, *neutral):
-            reason = (
-                "demands a call, but the model writes only text" if name in _CHOICES else "is not supported"
-            )
-            raise ApiError(400, "unsupported_parameter", f"`{name}` {reason}: leave it out", name)
+        value = fields.get(name)
+        # A `logprobs` of 0 equals False, but asks for the probabilities of the chosen tokens.
+        if value not in (None, *neutral) or (name == "logprobs" and not isinstance(value, bool | None)):
+            remedy = "use `tools` and `tool_choice`" if name == "function_call" else "leave it out"
+            raise ApiError(400, "unsupported_parameter", f"`{name}` is not supported: {remedy}", name)
     try:
         return msgspec.convert(fields, _Body)
     except msgspec.ValidationError as error:
@@ -146,31 +187,35 @@ def _decode(data: bytes) -> _Body:
         raise InvalidRequest(field, f"`{field}` is invalid: {error}") from None
 
 
-def _chat_prompt(body: _Body, model: LanguageModel) -> list[int]:
-    if not body.messages:
-        raise InvalidRequest("messages", "`messages` is missing or empty: send at least one message")
-    return model.chat_prompt([(message.role, _content(message)) for message in body.messages])
+def _chat_prompts(body: _Body, model: LanguageModel) -> tuple[list[list[int]], AnswerForm | None]:
+    messages, tools = read_messages(body.messages or ()), read_tools(body.tools or (), body.tool_choice)
+    schema, instruction = read_format(body.response_format)
+    asked = body.chat_template_kwargs.enable_thinking if body.chat_template_kwargs else None
+    thinking = (body.reasoning_effort not in (None, "none") if asked is None else asked) and model.can_think
+    prompts = [model.chat_prompt(messages, tools, instruction=instruction, thinking=thinking)]
+    if not tools and schema is None and not thinking:
+        return prompts, None
+    return prompts, AnswerForm(
+        model.call_style,
+        tools=tools,
+        must_call=demands_call(body.tool_choice),
+        parallel=body.parallel_tool_calls is not False and not isinstance(body.tool_choice, ToolField),
+        schema=schema,
+        thinking=thinking,
+    )
 
 
-def _content(message: _Message) -> str:
-    if message.tool_calls or message.function_call:
-        raise InvalidRequest("messages", "tool calls are not supported: remove them from `messages`")
-    if message.content is None:
-        raise InvalidRequest("messages", "a message has no `content`: give it some text")
-    if isinstance(message.content, str):
-        return message.content
-    texts = [part.text for part in message.content if part.type == "text" and part.text is not None]
-    if len(texts) < len(message.content):
-        raise InvalidRequest("messages", "the model reads only text: remove images, audio and files")
-    return "\n".join(texts)
-
-
-def _text_prompt(body: _Body, model: LanguageModel) -> list[int]:
-    prompts = [body.prompt] if isinstance(body.prompt, str) else body.prompt or []
-    tokens = [each for each in prompts if isinstance(each, int)]
-    if len(tokens) == len(prompts):
-        return tokens
-    first = prompts[0]
-    if len(prompts) > 1 or isinstance(first, int):
-        raise InvalidRequest("prompt", "`prompt` holds several prompts: send one request for each")
-    return model.text_prompt(first) if isinstance(first, str) else first
+def _text_prompts(body: _Body, model: LanguageModel) -> list[list[int]]:
+    if demands_call(body.tool_choice) or (body.response_format and body.response_format.type != "text"):
+        field = "tool_choice" if demands_call(body.tool_choice) else "response_format"
+        raise ApiError(
+            400, "unsupported_parameter", f"`{field}` needs a chat: use /v1/chat/completions", field
+        )
+    items = [body.prompt] if isinstance(body.prompt, str) else body.prompt or []
+    tokens = [each for each in items if isinstance(each, int)]
+    prompts = [each for each in items if not isinstance(each, int)]
+    if not prompts:
+        return [tokens]
+    if tokens or len(prompts) > CHOICES_MAX:
+        raise InvalidRequest("prompt", f"`prompt` is invalid: send up to {CHOICES_MAX} texts or token lists")
+    return [model.text_prompt(each) if isinstance(each, str) else each for each in prompts]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ipaddress
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+HOST: Final = "127.0.0.1"
 MAX_TOKENS: Final = 1_024
 """Default length limit. Small models sometimes repeat themselves until the context or the budget ends."""
 
@@ -34,3 +36,11 @@ class GatewaySettings:
     checker: CheckerKind = CheckerKind.MINER
     receipts: Path | None = None
     concurrency: int = 8
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a server that listens on `host`."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"

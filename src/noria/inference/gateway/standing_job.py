@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Set
 from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass
 from typing import Final
 
+from noria._core import FUEL_MAX
 from noria.bindings.access import ChainAccessError
 from noria.client.wallet import WalletError
+from noria.inference.engine.formats import GUIDED_MAGIC
 from noria.inference.streaming.job import CHOOSE_SECONDS, StreamingJob
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners
 from noria.market.requester.journal import JournalError
@@ -23,6 +26,19 @@ STRANDED_PERCENT_MIN: Final = 5
 
 OpenJob = Callable[[int], AbstractAsyncContextManager[StreamingJob]]
 """Opens a job with this budget in wei."""
+
+
+@dataclass(frozen=True, slots=True)
+class Abilities:
+    """What all miners of a job can run. Those of version 0.2.0 lack guidance, and accept less fuel."""
+
+    is_guided: bool = True
+    fuel_max: int = FUEL_MAX
+
+
+def can_run(job: StreamingJob, input: bytes, fuel_limit: int) -> bool:
+    """Return whether a job's miners can run a unit. Any other unit could get an honest miner banned."""
+    return fuel_limit <= job.fuel_max and (job.is_guided or not input.startswith(GUIDED_MAGIC))
 
 
 class StandingJob:
@@ -52,6 +68,11 @@ class StandingJob:
     def spent(self) -> int:
         """The price in wei of all units so far."""
         return self._spent + (self._job.spent if self._job else 0)
+
+    @property
+    def abilities(self) -> Abilities:
+        """Those of the open job, or else all."""
+        return Abilities(self._job.is_guided, self._job.fuel_max) if self._job else Abilities()
 
     async def run(self) -> None:
         """Keep a job open, and close it when cancelled.
@@ -97,12 +118,14 @@ class StandingJob:
                 self._remaining = min(self._remaining, self._job.remaining)
                 self._spent, self._job = self.spent, None
 
-    async def choose(self, fuel: int, exclude: Set[Address]) -> tuple[StreamingJob, Address]:
+    async def choose(
+        self, fuel: int, exclude: Set[Address], prefer: Address | None = None
+    ) -> tuple[StreamingJob, Address]:
         """Return a miner that can be paid for `fuel`, from a new job if necessary, or raise `JobError`."""
         await self.ready.wait()
         job = self._job
         try:
-            return await self.choose_hired(fuel, exclude)
+            return await self.choose_hired(fuel, exclude, prefer=prefer)
         except JobError as error:
             if self.ready.is_set() and self._job is job:
                 if not self._would_renewal_help(error, fuel):
@@ -112,15 +135,21 @@ class StandingJob:
                 self.ready.clear()
                 self._renewal.set()
         await self.ready.wait()
-        return await self.choose_hired(fuel, exclude)
+        return await self.choose_hired(fuel, exclude, prefer=prefer)
 
     async def choose_hired(
-        self, fuel: int, exclude: Set[Address], wait_seconds: float = CHOOSE_SECONDS
+        self,
+        fuel: int,
+        exclude: Set[Address],
+        wait_seconds: float = CHOOSE_SECONDS,
+        prefer: Address | None = None,
     ) -> tuple[StreamingJob, Address]:
         """Return a miner of the current job, or raise `JobError`."""
         if (job := self._job) is None:
             raise NoMiners(self._problem)
-        return job, await job.choose(fuel, exclude={*exclude, *self.banned}, wait_seconds=wait_seconds)
+        return job, await job.choose(
+            fuel, exclude={*exclude, *self.banned}, wait_seconds=wait_seconds, prefer=prefer
+        )
 
     def _would_renewal_help(self, error: JobError, fuel: int) -> bool:
         if (job := self._job) is None:

@@ -1,0 +1,38 @@
+"""Which miner has read the beginning of a prompt, and can therefore answer it sooner."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import Final
+
+from noria.inference.engine.formats import pack_numbers
+from noria.primitives.types import Address
+
+CONVERSATIONS_MAX: Final = 1_024
+TAIL_TOKENS: Final = 4
+"""The end of a prompt that the next turn need not repeat, such as Qwen 3's empty thought."""
+
+
+class Conversations:
+    """The miners of the latest prompts. A prompt draws only one successor, so no miner attracts all work."""
+
+    def __init__(self) -> None:
+        self._miners: dict[tuple[int, bytes], Address] = {}
+
+    def remember(self, prompt: Sequence[int], miner: Address) -> None:
+        """Record who has answered a prompt."""
+        if beginning := pack_numbers(prompt[:-TAIL_TOKENS]):
+            self._miners[len(beginning), hashlib.sha256(beginning).digest()] = miner
+        if len(self._miners) > CONVERSATIONS_MAX:
+            del self._miners[next(iter(self._miners))]
+
+    def take(self, prompt: Sequence[int]) -> Address | None:
+        """Return and forget the miner of the longest prompt that this one extends."""
+        data, running, done, longest = pack_numbers(prompt[:-TAIL_TOKENS]), hashlib.sha256(), 0, None
+        for size in sorted({size for size, _ in self._miners if size < len(data)}):
+            running.update(data[done:size])
+            done = size
+            if (key := (size, running.digest())) in self._miners:
+                longest = key
+        return self._miners.pop(longest) if longest else None
