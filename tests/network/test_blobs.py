@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria._core import blake3_leaf, blake3_root
+from noria.network import blob_transfer, blobs
 from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import (
     FILES_OPEN,
@@ -49,10 +50,10 @@ def name_of(data: bytes, kind: BlobKind = BlobKind.BLOB) -> BlobName:
 class BlobFolder:
     """Blobs in files."""
 
-    def __init__(self, folder: Path, *blobs: bytes) -> None:
+    def __init__(self, folder: Path, *contents: bytes) -> None:
         self.files: dict[BlobName, Path] = {}
         self.opened: list[BinaryIO] = []
-        for number, data in enumerate(blobs):
+        for number, data in enumerate(contents):
             path = folder / f"{number}"
             path.write_bytes(data)
             for kind in BlobKind:
@@ -112,6 +113,28 @@ async def test_a_blob_of_any_size_arrives_whole(tmp_path: Path, size: int) -> No
     async with connected(settings(), settings()) as nodes:
         nodes[1].serve(PROTOCOL.name, server.answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data
+    server.close()
+
+
+@pytest.mark.parametrize("pieces", [4, 5])
+async def test_a_long_leaf_list_comes_in_pages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pieces: int
+) -> None:
+    for module in (blobs, blob_transfer):
+        monkeypatch.setattr(module, "UNPAGED_BYTES_MAX", PIECE_BYTES)
+        monkeypatch.setattr(module, "PAGE_LEAVES", 2)
+    data = blob(pieces * PIECE_BYTES - TAG)
+    server = BlobServer(BlobFolder(tmp_path, data))
+    async with connected(settings(), settings()) as nodes:
+        nodes[1].serve(PROTOCOL.name, server.answer)
+        # A reader without pages must get a refusal: it would ban the sender of half a list.
+        with pytest.raises(BlobUnavailable, match="too long to be served"):
+            await fetched(tmp_path, data, tuple(nodes), bytes_max=PIECE_BYTES)
+        with pytest.raises(BlobTooLong):
+            await fetched(tmp_path, data, tuple(nodes), bytes_max=2 * PIECE_BYTES)
+        assert await fetched(tmp_path, data, tuple(nodes), bytes_max=len(data)) == data
+    with pytest.raises(Refusal, match="no such page"):
+        await ask(server, REQUEST.pack(0, blobs.PAGE, blob_id(data), 3))
     server.close()
 
 

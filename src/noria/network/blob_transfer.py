@@ -18,9 +18,14 @@ from typing import BinaryIO, Final
 from noria._core import blake3_root
 from noria.network.blobs import (
     BLOB_BYTES_MAX,
+    LIST,
+    PAGE,
+    PAGE_LEAVES,
+    PIECE,
     PIECE_BYTES,
     PROTOCOL,
     REQUEST,
+    UNPAGED_BYTES_MAX,
     BlobName,
     leaf,
     piece_count,
@@ -151,7 +156,7 @@ class _Transfer:
     def reserve(self, peer: PeerId) -> int | None:
         """Pick the next piece for a peer: an unrequested one, or one that another peer is slow to send."""
         now = asyncio.get_running_loop().time()
-        free = min(self.missing - self.requested.keys(), default=None)
+        free = next((index for index in self.missing if index not in self.requested), None)
         if free is None:
             slow = (
                 index
@@ -211,7 +216,7 @@ async def _fetch_from(transport: TransportProtocol, transfer: _Transfer, peer: P
 
 
 async def _download(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
-    await _check_leaves(transfer, await _request(transport, transfer.name, peer, None))
+    await _check_leaves(transfer, await _request_leaves(transport, transfer, peer))
     workers = [
         asyncio.create_task(_download_pieces(transport, transfer, peer)) for _ in range(PIECES_AT_ONCE)
     ]
@@ -219,6 +224,20 @@ async def _download(transport: TransportProtocol, transfer: _Transfer, peer: Pee
         await asyncio.gather(*workers)
     finally:
         await stop_tasks(workers)
+
+
+async def _request_leaves(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> bytes:
+    try:
+        return await _request(transport, transfer.name, peer, LIST)
+    except RequestRefused:
+        if transfer.bytes_max <= UNPAGED_BYTES_MAX:
+            raise
+    pages = []
+    for index in range(piece_count(transfer.bytes_max, transfer.name.kind) // PAGE_LEAVES + 1):
+        pages.append(await _request(transport, transfer.name, peer, PAGE, index))
+        if len(pages[-1]) != PAGE_LEAVES * HASH_BYTES:
+            return b"".join(pages)
+    raise BlobTooLong(f"more than {transfer.bytes_max} bytes")
 
 
 async def _check_leaves(transfer: _Transfer, leaves: bytes) -> None:
@@ -261,7 +280,7 @@ async def _download_pieces(transport: TransportProtocol, transfer: _Transfer, pe
             continue
         leaves = transfer.leaves
         try:
-            piece = await _request(transport, transfer.name, peer, index)
+            piece = await _request(transport, transfer.name, peer, PIECE, index)
             matches = await asyncio.to_thread(transfer.matches, index, piece)
             if transfer.leaves is not leaves:
                 continue
@@ -277,9 +296,11 @@ async def _download_pieces(transport: TransportProtocol, transfer: _Transfer, pe
             transfer.release(index, peer)
 
 
-async def _request(transport: TransportProtocol, name: BlobName, peer: PeerId, index: int | None) -> bytes:
-    """Request a piece, or the leaf list if `index` is `None`, with a bounded number of retries."""
-    data = REQUEST.pack(name.kind.value, index is not None, name.id, index or 0)
+async def _request(
+    transport: TransportProtocol, name: BlobName, peer: PeerId, part: int, index: int = 0
+) -> bytes:
+    """Request a part of a blob, with a bounded number of retries."""
+    data = REQUEST.pack(name.kind.value, part, name.id, index)
     failures = 0
     while True:
         try:

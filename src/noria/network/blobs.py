@@ -13,7 +13,7 @@ import asyncio
 import os
 import struct
 from collections import OrderedDict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import BinaryIO, Final, Protocol
 
@@ -26,14 +26,20 @@ from noria.work.ids import BLOB_TAG, PROGRAM_TAG
 
 PIECE_BYTES: Final = BLAKE3_LEAF_BYTES
 PROTOCOL: Final = ProtocolSpec("/noria/blob/1", 64, PIECE_BYTES, 20.0)
-BLOB_BYTES_MAX: Final = PIECE_BYTES // HASH_BYTES * PIECE_BYTES - len(PROGRAM_TAG)
-"""Maximum blob size, about 2 GiB. The leaf list must fit in one response."""
+BLOB_BYTES_MAX: Final = 8 << 30
+UNPAGED_BYTES_MAX: Final = PIECE_BYTES // HASH_BYTES * PIECE_BYTES - len(PROGRAM_TAG)
+"""Size of the largest blob whose leaf list fits in one response, about 2 GiB."""
+PAGE_LEAVES: Final = 1024
+"""A larger blob's list comes in pages, and a shorter page ends it. Even a slow disk gives a page in time."""
 
 FILES_OPEN: Final = 8
 """Number of recently served blobs whose files stay open."""
 
 REQUEST: Final = struct.Struct(">BB32sI")
-"""Request layout: blob kind, 0 for the leaf list or 1 for a piece, blob ID, piece index."""
+"""Request layout: blob kind, part, blob ID, index of the piece or page."""
+LIST: Final = 0
+PIECE: Final = 1
+PAGE: Final = 2
 
 
 class BlobKind(Enum):
@@ -77,7 +83,8 @@ class _Served:
     size: int
     users: int = 0
     evicted: bool = False
-    leaves: asyncio.Task[bytes] | None = None
+    leaves: dict[range, asyncio.Task[bytes]] = field(default_factory=dict)
+    hashing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class BlobServer:
@@ -90,7 +97,7 @@ class BlobServer:
         self._closed = False
 
     async def answer(self, request: Request) -> bytes:
-        """Return a blob's leaf list or one of its pieces.
+        """Return a blob's leaf list, a page of that list, or a piece.
 
         Raises
         ------
@@ -100,15 +107,15 @@ class BlobServer:
         try:
             kind, part, blob, index = REQUEST.unpack(request.data)
             name = BlobName(BlobKind(kind), blob)
-            if part not in (0, 1):
+            if part not in (LIST, PIECE, PAGE):
                 raise ValueError(part)
         except (struct.error, ValueError):
             raise Refusal("not a request for a blob") from None
         served = await self._get(name)
         served.users += 1
         try:
-            if part == 0:
-                return await self._leaves(served)
+            if part != PIECE:
+                return await self._leaves(served, index if part == PAGE else None)
             piece = await asyncio.to_thread(read_piece, served.file, name, index)
         finally:
             served.users -= 1
@@ -143,13 +150,18 @@ class BlobServer:
         self._open.move_to_end(name)
         return served
 
-    async def _leaves(self, served: _Served) -> bytes:
-        if served.size > BLOB_BYTES_MAX:
+    async def _leaves(self, served: _Served, page: int | None) -> bytes:
+        if served.size > (UNPAGED_BYTES_MAX if page is None else BLOB_BYTES_MAX):
             raise Refusal("too long to be served")
-        if served.leaves is None:
-            served.leaves = asyncio.create_task(_all_leaves(served))
+        pieces = range(piece_count(served.size, served.name.kind))
+        if page is not None:
+            if served.size <= UNPAGED_BYTES_MAX or page * PAGE_LEAVES > len(pieces):
+                raise Refusal("no such page")
+            pieces = pieces[page * PAGE_LEAVES :][:PAGE_LEAVES]
+        if pieces not in served.leaves:
+            served.leaves[pieces] = asyncio.create_task(_hash_pieces(served, pieces))
         # Several requests may share this task. Cancelling one must not cancel the others.
-        leaves: bytes = await asyncio.shield(served.leaves)
+        leaves: bytes = await asyncio.shield(served.leaves[pieces])
         return leaves
 
     def _evict(self) -> None:
@@ -163,14 +175,16 @@ def _close_unused(served: _Served) -> None:
         served.file.close()
 
 
-async def _all_leaves(served: _Served) -> bytes:
+async def _hash_pieces(served: _Served, pieces: range) -> bytes:
     def read() -> bytes:
         count, file, name = piece_count(served.size, served.name.kind), served.file, served.name
-        return b"".join(leaf(name, index, read_piece(file, name, index), count) for index in range(count))
+        return b"".join(leaf(name, index, read_piece(file, name, index), count) for index in pieces)
 
     served.users += 1
     try:
-        return await asyncio.to_thread(read)
+        # Requests for all pages at once must not occupy all of the loop's threads.
+        async with served.hashing:
+            return await asyncio.to_thread(read)
     finally:
         served.users -= 1
         _close_unused(served)

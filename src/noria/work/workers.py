@@ -31,6 +31,7 @@ from noria.work.pool.handle import (
     WorkerProcess,
     WorkerSettings,
 )
+from noria.work.pool.prompts import PromptReuse
 from noria.work.pool.threads import (
     QUEUE_BYTES,
     QUEUE_UNITS,
@@ -108,7 +109,7 @@ class WorkerPool:
         The timeout for starting a worker and compiling a program.
     memory_bytes
         The limit on a worker's private memory while a unit runs, at least `MEMORY_BYTES_MIN`. A model's
-        context is added to it.
+        context and the prompt cache are added to it.
 
     Raises
     ------
@@ -159,6 +160,7 @@ class WorkerPool:
         job_key: JobKey | None = None,
         on_output: OnOutput | None = None,
         folder: FolderSource | None = None,
+        reuse: PromptReuse | None = None,
     ) -> UnitFuture[Outcome]:
         """Queue a unit.
 
@@ -182,6 +184,8 @@ class WorkerPool:
         folder
             The unit's files, which the worker reads itself. If it cannot read a chunk, the unit fails at once
             with `ChunkUnavailable`.
+        reuse
+            Lets a model's unit use the prompt caches, and take as long as its fuel limit needs.
 
         Returns
         -------
@@ -200,7 +204,14 @@ class WorkerPool:
         """
         return self.put(
             UnitFuture(
-                program, input, fuel_limit, _identity, job_key=job_key, on_output=on_output, folder=folder
+                program,
+                input,
+                fuel_limit,
+                _identity,
+                job_key=job_key,
+                on_output=on_output,
+                folder=folder,
+                reuse=reuse,
             ),
             priority=priority,
             wait_seconds=wait_seconds,

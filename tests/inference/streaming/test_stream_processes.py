@@ -27,7 +27,8 @@ def test_both_sides_survive_being_killed(tmp_path, monkeypatch, tiny_model, pati
     async def outlive_the_miner():
         connected, answer = await connect(node.rpc_url), new_answer(LanguageModel.open(tiny_model))
         try:
-            async with open_model_job(connected, user.wallet, tiny_model, budget=NOR) as job:
+            async with open_model_job(connected, user.wallet, tiny_model, budget=NOR, guided=True) as job:
+                assert job.is_guided
                 miner = await job.choose(0, wait_seconds=SECONDS)
                 whole = new_answer(answer.model)
                 first = await ask(job, miner, whole).result()

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from types import SimpleNamespace
+from unittest.mock import patch
 
 from noria.bindings.access import MinerContact
 from noria.bindings.market.views import read_assignments, read_rules
 from noria.bindings.sending import TransactionSender
 from noria.chain.work_archive import WorkArchive
-from noria.client.job.setup import requester_transport
+from noria.client.job.setup import Connected, requester_transport
+from noria.client.wallet import Wallet
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.formats import RECORD
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.engine.units import AnswerUnit
+from noria.inference.gateway.hiring import open_model_job
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
@@ -107,7 +111,9 @@ class Miner:
             folder, quota_bytes=64 << 20, pinned={}, program_bytes_max=1 << 20, durable=False
         )
         stack.callback(uploads.close)
-        models = OfferedModels(self.store, self._memory_bytes, transport if self._install else None)
+        models = OfferedModels(
+            self.store, self._memory_bytes, transport if self._install else None, workers=1
+        )
         stack.push_async_callback(models.close)
         signer = ReceiptSigner(root, self.key, b"secret", lambda _: WEIGHT)
         context = MinerContext(
@@ -161,11 +167,11 @@ class World:
         await miner.start()
         return miner
 
-    async def job(self, budget=100 * NOR):
+    async def job(self, budget=100 * NOR, *, guided=False, requester=REQUESTER):
         """Hire all running miners, and wait until they are connected."""
         chain, named = self.chain, tuple(miner.address for miner in self.miners)
         plan = JobPlan(
-            program=self.installed.program_id,
+            program=self.installed.guided_id if guided else self.installed.program_id,
             details=b"",
             budget=budget,
             share=budget // (2 * len(named)),
@@ -183,13 +189,26 @@ class World:
             rules=ClaimRules(WEIGHT, pinned=False, public=False, output_bytes_max=64 << 20),
             protocol=work_protocol(chain.genesis_root).name,
         )
-        contract = JobContract(chain, TransactionSender(chain, key_of(REQUESTER)))
+        contract = JobContract(chain, TransactionSender(chain, key_of(requester)))
         job = StreamingJob(contract, self.transport, config, journal=self.journal)
+        job.is_guided = guided
         self._stack.push_async_callback(job.close)
         await job.open()
         for miner in named:
             await job.choose(0, exclude=set(named) - {miner}, wait_seconds=60)
         return job
+
+    async def hire(self, budget=100 * NOR, **options):
+        """Open a job as the gateway does, but without a guard. Return it with the lines for the user."""
+        facts = {"unit_fuel_max": 10**12, "input_bytes_max": 256 << 10, "output_bytes_max": 64 << 20}
+        self.chain.facts, self.chain.url, notes = SimpleNamespace(number=facts.get), "", []
+        parties = Connected(self.chain), Wallet(key_of(REQUESTER)), self.installed
+        opening = open_model_job(*parties, budget=budget, max_price=2 * PRICE, notify=notes.append, **options)
+        journal = JobJournal(self.folder / f"{secrets.token_hex(8)}.sqlite")
+        with patch.multiple(
+            open_model_job.__module__, JobJournal=lambda: journal, guarded=lambda *_: nullcontext()
+        ):
+            return await self._stack.enter_async_context(opening), notes
 
     async def local(self, input, fuel_limit):
         return await asyncio.wrap_future(self.pool.submit(self.installed.source, input, fuel_limit))
@@ -214,8 +233,10 @@ async def a_world(folder, pool, installed, rules=lambda spec: spec):
         yield World(stack, folder, pool, installed, chain, transport)
 
 
-def new_answer(model, tokens=100):
-    return Answer(model, model.request(model.text_prompt(PROMPT), max_tokens=tokens, seed=7, ignore_end=True))
+def new_answer(model, tokens=100, **options):
+    return Answer(
+        model, model.request(model.text_prompt(PROMPT), max_tokens=tokens, seed=7, ignore_end=True, **options)
+    )
 
 
 def ask(job, miner, answer, after_output=lambda: None):

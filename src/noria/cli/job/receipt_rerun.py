@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from noria.cli.run.display import STATUS_NAMES, run_unit
+from noria.cli.run.display import STATUS_NAMES, WALL_SECONDS, run_unit
 from noria.cli.shared.errors import CommandError
 from noria.client.receipt_files import CheckedFile
 from noria.inference.engine.errors import InferenceProblem
@@ -14,6 +14,7 @@ from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_PROGRAM
 from noria.primitives.addresses import checksum_address
 from noria.work.ids import blob_id
+from noria.work.pool.handle import model_seconds
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 
@@ -51,13 +52,14 @@ def rerun(file: Path, checked: CheckedFile) -> Rerun:
         )
     if checked.input is None:
         raise CannotRerun(f"{file} does not hold its unit's input, as a model's receipt does: remove --run")
-    model = ModelStore().get(checked.program)
+    model = ModelStore().owner(checked.program)
     if model is None:
         raise CannotRerun(
             f"the model of {file} is not installed; run: noria model install 0x{checked.program.hex()}"
         )
-    title, given = f"running {model.name}", checked.input
-    outcome = run_unit(title, lambda pool: pool.submit(model.source, given, checked.fuel_limit)).result()
+    title, given, source = f"running {model.name}", checked.input, model.sources()[checked.program]
+    seconds = max(WALL_SECONDS, model_seconds(checked.fuel_limit))
+    outcome = run_unit(title, lambda pool: pool.submit(source, given, checked.fuel_limit), seconds).result()
     if difference := _difference(checked, outcome):
         miners = ", ".join(checksum_address(replica.miner) for replica in checked.replicas)
         raise WrongResult(

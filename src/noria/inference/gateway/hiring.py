@@ -6,12 +6,14 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
+from noria._core import ModelPlan
 from noria.bindings.access import ChainAccess
 from noria.client.job.guard import guarded
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.settings import addresses_of
 from noria.client.job.setup import Connected, claim_rules, fund, requester_transport
 from noria.client.wallet import Wallet
+from noria.inference.engine.fuel import step_fuel
 from noria.inference.models.errors import DownloadFailed
 from noria.inference.models.store import InstalledModel, ModelStore
 from noria.inference.models.transfer import ModelFiles, install_from_peers, serve_locally
@@ -24,13 +26,17 @@ from noria.market.requester.job_contract import PRICE_FACTOR, JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
+from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import Address, Wei
+from noria.primitives.types import FUEL_MAX, Address, Wei
 from noria.work.ids import ProgramId
 from noria.work.runtimes.progress import Progress
 
 SOURCES_MAX: Final = 8
 """Most miners from which a model is fetched at once."""
+USUAL_TOKENS: Final = 200
+"""The length of a usual prompt, and of its answer."""
+_UNGUIDED: Final = "this job runs without the guided program, which enforces JSON, tool calls and penalties"
 
 
 @asynccontextmanager
@@ -43,6 +49,7 @@ async def open_model_job(
     miners: int = 4,
     max_price: int | None = None,
     named: Sequence[Address | str] = (),
+    guided: bool = False,
     notify: Callable[[str], None] = lambda _: None,
 ) -> AsyncIterator[StreamingJob]:
     """Open a private job with miners that offer a model, and close it afterwards.
@@ -55,6 +62,8 @@ async def open_model_job(
         The most wei in total, and per fuel including the royalty.
     miners, named
         The most miners to draw, or else the miners to hire.
+    guided
+        Run the guided program, unless that gives fewer miners or a higher royalty. See ``job.is_guided``.
     notify
         Receives lines for the user.
 
@@ -68,7 +77,7 @@ async def open_model_job(
         If the job cannot be opened.
     """
     addresses = addresses_of("named", named)
-    access, program = connected.access, model.program_id
+    access, program, guided_id = connected.access, model.program_id, model.guided_id
     async with AsyncExitStack() as stack:
         journal = JobJournal()
         stack.callback(journal.close)
@@ -79,21 +88,46 @@ async def open_model_job(
         stack.callback(server.close)
         serve_locally(transport, server)
         royalty = await connected.royalty(program)
+        # Without the fork `wages`, anyone can publish the guided id and collect a royalty from all its jobs.
+        if guided and await connected.royalty(guided_id) > royalty:
+            guided = False
+            notify(f"{_UNGUIDED}: someone has put a royalty on it. The fork `wages` makes royalties optional")
+        floor = await connected.floor_price()
         if max_price is None:
-            max_price = PRICE_FACTOR * await connected.floor_price()
-        offers = await ModelSearch(access, transport, program, install=True, notify=notify).draw(
+            max_price = PRICE_FACTOR * floor
+        search = ModelSearch(
+            access,
+            transport,
+            program,
+            install=True,
+            guided=guided_id,
+            size_bytes=model.size_bytes,
+            notify=notify,
+        )
+        offers = await search.draw(
             len(addresses) or miners,
             max_price=max_price - royalty,
             named=addresses,
             banned=journal.bans(access.genesis_root),
+            prefer_guided=guided,
         )
+        outdated = sum(not offer.is_guided for offer in offers)
+        if guided and outdated:
+            guided = False
+            notify(
+                f"{_UNGUIDED}: {outdated} of {len(offers)} miners lack it. Hire others, or ask for upgrades"
+            )
+        if (usual := Wei(floor * _usual_fuel(model))) > budget:
+            notify(f"the budget is small for this model: a usual request costs {exact_amount(usual)} or more")
+        # Money cannot move between caps, so half of it waits for the miners that turn out to work. More waits
+        # if a share would not pay for a request anyway.
+        share = budget // (2 * len(offers))
         await fund(connected, wallet, Wei(budget))
         plan = JobPlan(
-            program=program,
+            program=guided_id if guided else program,
             details=b"",
             budget=Wei(budget),
-            # Money cannot move between caps, so half of it waits for the miners that turn out to work.
-            share=Wei(budget // (2 * len(offers))),
+            share=Wei(share if share >= usual else -(-share // 4)),
             max_price=max_price,
             miners=len(offers),
             replicas=1,
@@ -111,10 +145,19 @@ async def open_model_job(
             node=access.url,
         )
         job = StreamingJob(connected.job_contract(wallet), transport, config, journal=journal, warn=notify)
+        job.is_guided, job.model_bytes = guided, model.size_bytes
+        if not outdated:
+            job.fuel_max = FUEL_MAX
         stack.enter_context(guarded(wallet, config, journal))
         stack.push_async_callback(job.close)
         await job.open()
         yield job
+
+
+def _usual_fuel(model: InstalledModel) -> int:
+    plan = ModelPlan(model.model_path)
+    tokens = max(1, min(USUAL_TOKENS, plan.context_max // 2))
+    return step_fuel(plan.fuel, tokens, 0, tokens)
 
 
 async def fetch_model(
@@ -125,7 +168,7 @@ async def fetch_model(
     name: str | None = None,
     progress: Progress | None = None,
 ) -> InstalledModel:
-    """Install a model from the miners that offer it, or raise `ModelProblem` or `ChainAccessError`."""
+    """Install a model from miners, by either program id, or raise `ModelProblem` or `ChainAccessError`."""
     if progress is not None:
         progress("asking the miners for the model", -1.0)
     async with await requester_transport(access, BLOBS) as transport:

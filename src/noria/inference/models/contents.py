@@ -18,17 +18,24 @@ _NO_MODEL: Final = "this program is not a language model; `noria model list` sho
 
 
 def declared_blobs(module: bytes) -> tuple[Attachment, Attachment]:
-    """Return the weights and the tokeniser that a program names, or raise `UnsupportedModel`."""
+    """Return the weights and tokeniser that a plain or guided program names, or raise `UnsupportedModel`."""
     try:
         blobs = {blob.name: blob for blob in attachments(module)}
         weights, tokeniser = blobs["model"], blobs["tokeniser"]
     except (InvalidProgram, KeyError) as error:
         raise UnsupportedModel(_NO_MODEL) from error
-    if module != model_program(weights.id, weights.size, tokeniser.id, tokeniser.size):
+    named = weights.id, weights.size, tokeniser.id, tokeniser.size
+    if module != model_program(*named) and module != model_program(*named, guided=True):
         raise UnsupportedModel(
             "this version of Noria does not know the model's program; import the model here"
         )
     return weights, tokeniser
+
+
+def sibling_program(module: bytes, *, guided: bool) -> bytes:
+    """Return a model's plain or guided program, given either one, or raise `UnsupportedModel`."""
+    weights, tokeniser = declared_blobs(module)
+    return model_program(weights.id, weights.size, tokeniser.id, tokeniser.size, guided=guided)
 
 
 def check_contents(model: InstalledModel) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Final
 
 import structlog
@@ -19,9 +21,18 @@ from noria.network.transport import TransportProtocol
 from noria.primitives.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.ids import ProgramId
+from noria.work.pool.prompts import PromptReuse, prompt_marks
 
 INSTALLED_MAX: Final = 16
 """A miner with this many models installs no more on request."""
+CACHE_SHARE: Final = 0.25
+"""The prompt caches' share of the memory, unless one context is larger."""
+CONTEXTS_CACHED: Final = 2
+"""A worker's prompt cache has room for at most this many whole contexts."""
+
+_TOKEN_COUNTS: Final = struct.Struct("<52xII4x")
+"""An input's header, with the numbers of end tokens and prompt tokens that follow it."""
+_TOKENS_MAX: Final = 1 << 17
 
 _log = structlog.get_logger(__name__)
 
@@ -34,17 +45,26 @@ class OfferedModels:
     store
         The installed models.
     memory_bytes
-        The memory for the weights and contexts of all running units.
+        The memory for the prompt caches, and for the weights and contexts of all running units.
     install_through
         The transport through which peers on this machine may send further models; None to refuse them.
+    workers
+        The most workers that keep a prompt cache.
     """
 
     def __init__(
-        self, store: ModelStore, memory_bytes: int, install_through: TransportProtocol | None = None
+        self,
+        store: ModelStore,
+        memory_bytes: int,
+        install_through: TransportProtocol | None = None,
+        *,
+        workers: int = 0,
     ) -> None:
         self._store, self._memory_bytes, self._transport = store, memory_bytes, install_through
         self._found: dict[bytes, OfferedModel | str] = {}
-        """Each installed model, or the reason why it is not offered."""
+        """Each program of the installed models, or why it is not offered. Plain ones come first."""
+        self._workers, self._installed = workers, 0
+        self._caches = self._cache_bytes = 0
         self._scanning = asyncio.Lock()
         self._scans = 0
         self._installs = BackgroundTasks("models")
@@ -61,10 +81,17 @@ class OfferedModels:
         return found if isinstance(found, OfferedModel) else None
 
     def fit(self, units: Collection[OfferedModel], reserved_bytes: int = 0) -> bool:
-        """Return whether units of these models fit in memory together, beside what native calls reserve."""
-        files = {model.source.id: model.file_bytes for model in units}
-        contexts = sum(model.context_bytes for model in units)
+        """Return whether units of these models fit in memory beside the prompt caches and native calls."""
+        files = {model.source.path: model.file_bytes for model in units}
+        contexts = sum(model.context_bytes for model in units) + self._caches * self._cache_bytes
         return sum(files.values()) + contexts + reserved_bytes <= self._memory_bytes
+
+    def reuse(self, requester: bytes, program: bytes, input: bytes) -> PromptReuse:
+        """Return a unit's access to the workers' prompt caches. The input need not be valid."""
+        ends, tokens = _TOKEN_COUNTS.unpack_from(input.ljust(_TOKEN_COUNTS.size))
+        start = _TOKEN_COUNTS.size + 4 * ends
+        marks = prompt_marks(requester, program, input[start : start + 4 * min(tokens, _TOKENS_MAX)])
+        return PromptReuse(requester, self._caches, self._cache_bytes, marks)
 
     async def refresh(self) -> None:
         """Read the store. Callers that wait at the same time share one scan."""
@@ -72,9 +99,22 @@ class OfferedModels:
         async with self._scanning:
             if self._scans == begun:
                 self._scans += 1
-                self._found = await asyncio.to_thread(self._scan)
+                self._found, self._installed = await asyncio.to_thread(self._scan)
+                self._caches, self._cache_bytes = self._plan_caches()
 
-    def _scan(self) -> dict[bytes, OfferedModel | str]:
+    def _plan_caches(self) -> tuple[int, int]:
+        """Return a number and size of caches beside which every model fits, in whole contexts if possible."""
+        models = list(filter(None, map(self.get, self._found)))
+        context = max((model.context_bytes for model in models), default=0)
+        if not (context and self._workers):
+            return 0, 0
+        spare = self._memory_bytes - max(model.file_bytes + model.context_bytes for model in models)
+        total = min(spare, max(context, int(CACHE_SHARE * self._memory_bytes)))
+        caches = max(1, min(self._workers, total // context))
+        return caches, min(total // caches, CONTEXTS_CACHED * context)
+
+    def _scan(self) -> tuple[dict[bytes, OfferedModel | str], int]:
+        programs: dict[bytes, OfferedModel | str] = {}
         found: dict[bytes, OfferedModel | str] = {}
         for model in self._store.installed()[:MODELS_MAX]:
             program, problem = model.program_id, ""
@@ -85,23 +125,28 @@ class OfferedModels:
             except (OSError, ValueError):
                 problem = "the model's file is damaged: install it again"
             else:
-                if not self.fit([offer]):
+                if offer.file_bytes + offer.context_bytes > self._memory_bytes:
                     needed, have = (offer.file_bytes + offer.context_bytes) >> 20, self._memory_bytes >> 20
                     problem = f"the model needs {needed} MiB of memory, and the miner can spare {have} MiB"
             found[program] = problem or offer
+            for each, source in model.sources().items():
+                programs[each] = problem or replace(offer, source=source)
             if found[program] == self._found.get(program):
                 continue
             if problem:
                 _log.warning("model_not_offered", model=model.name, reason=problem)
             else:
                 _log.info("model_offered", model=model.name, program=program.hex())
-        return found
+        return found | programs, len(found)
 
     async def answer(self, request: Models, peer: PeerId) -> ModelList:
         """List the models, and begin to install the requested one if that is allowed."""
         await self.refresh()
-        models, wanted = [program for program in self._found if self.get(program)], request.install
-        if wanted is None or wanted in models:
+        models, wanted = (
+            [program for program in self._found if self.get(program)][:MODELS_MAX],
+            request.install,
+        )
+        if wanted is None or self.get(wanted):
             return ModelList(models)
         if isinstance(problem := self._found.get(wanted), str):
             return ModelList(models, problem=problem)
@@ -109,8 +154,8 @@ class OfferedModels:
             return ModelList(models)
         if self._failed == (peer, wanted):
             return ModelList(models, problem=self._failure)
-        if len(self._found) >= INSTALLED_MAX:
-            return ModelList(models, problem=f"the miner has {len(self._found)} models: remove one first")
+        if self._installed >= INSTALLED_MAX:
+            return ModelList(models, problem=f"the miner has {self._installed} models: remove one first")
         if not self._installs:
             self._installs.spawn(self._install(self._transport, peer, ProgramId(Hash32(wanted))))
         return ModelList(models, installing=True)

@@ -8,7 +8,7 @@
     .partial/                   a model that is being added or removed
 
 A model appears and disappears by one rename, so readers need no lock. Files never change in place, because
-workers map them.
+workers map them. The guided program has no file: it follows from the plain one.
 """
 
 from __future__ import annotations
@@ -23,8 +23,15 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from noria.inference.models.contents import check_contents, declared_blobs
-from noria.inference.models.errors import DownloadFailed, InvalidModelName, UnknownModel, listed, shown
+from noria.inference.models.contents import check_contents, declared_blobs, sibling_program
+from noria.inference.models.errors import (
+    DownloadFailed,
+    InvalidModelName,
+    UnknownModel,
+    UnsupportedModel,
+    listed,
+    shown,
+)
 from noria.inference.models.machine import require_disk, require_memory, writing
 from noria.inference.models.names import parse_id, parse_name
 from noria.primitives.disk.files import sync_folder
@@ -75,6 +82,24 @@ class InstalledModel:
 
         return ProgramSource(self.program_id, self.program_path, self.folder)
 
+    @property
+    def guided_source(self) -> ProgramSource:
+        """The same for the guided program. A damaged model raises `OSError` or `UnsupportedModel`."""
+        module = sibling_program(self.module(), guided=True)
+        return replace(self.source, id=program_id(module), module=module)
+
+    @property
+    def guided_id(self) -> ProgramId:
+        """The id of `guided_source`."""
+        return self.guided_source.id
+
+    def sources(self) -> dict[bytes, ProgramSource]:
+        """Return both programs by id, or only the plain one if its file is damaged."""
+        sources = [self.source]
+        with suppress(OSError, UnsupportedModel):
+            sources.append(self.guided_source)
+        return {source.id: source for source in sources}
+
     def module(self) -> bytes:
         """Read the WebAssembly module."""
         return self.program_path.read_bytes()
@@ -110,12 +135,22 @@ class ModelStore:
             return None
         return InstalledModel(record.name, program, folder, record.model, record.tokeniser, record.size_bytes)
 
+    def owner(self, program: ProgramId) -> InstalledModel | None:
+        """Return the model whose plain or guided program has this id. `find` takes only plain ids."""
+        return self.get(program) or next(
+            (each for each in self.installed() if program in each.sources()), None
+        )
+
     def find(self, name_or_id: str) -> InstalledModel:
         """Return the model with this name or id, or raise `UnknownModel`."""
         models, program = self.installed(), parse_id(name_or_id)
         for model in models:
             if model.program_id == program or model.name == name_or_id.strip().lower():
                 return model
+        if program and (owner := self.owner(program)):
+            raise UnknownModel(
+                f"this is the guided program of {owner.name}; use the model's id, 0x{owner.program_id.hex()}"
+            )
         if program:
             raise UnknownModel(f"this model is not installed; run: noria model install 0x{program.hex()}")
         names = listed(model.name for model in models) or "none"
@@ -138,7 +173,7 @@ class ModelStore:
         default_name: str = "",
         progress: Progress | None = None,
     ) -> InstalledModel:
-        """Install the model whose program is `module`, or repair it. An intact model is not fetched again.
+        """Install a model from either of its programs, or repair it. An intact model is not fetched again.
 
         `name` also renames an installed model. `default_name` only applies to a new one, and gets a suffix
         if it is taken.
@@ -148,6 +183,7 @@ class ModelStore:
         ModelProblem
             If the name is taken, the machine is too small, or the program or its blobs are invalid.
         """
+        module = sibling_program(module, guided=False)
         program = program_id(module)
         weights, tokeniser = blobs = declared_blobs(module)
         size_bytes = len(module) + weights.size + tokeniser.size

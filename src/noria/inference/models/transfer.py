@@ -6,6 +6,7 @@ import asyncio
 import tempfile
 from collections.abc import Sequence
 from concurrent.futures import Future
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -25,6 +26,8 @@ from noria.work.runtimes.progress import Progress
 MODULE_BYTES_MAX: Final = 4 << 20
 IDLE_SECONDS: Final = 60.0
 """How long a download waits for the next piece."""
+HASH_BYTES_PER_SECOND: Final = 2 * 10**7
+"""The first piece takes longer, because a peer hashes the whole file before it."""
 STAGE: Final = "fetching the model from peers"
 
 
@@ -39,17 +42,28 @@ class ModelFiles:
     def open(self, name: BlobName) -> BinaryIO | None:
         """Open a file, or return `None` if it is unknown or unreadable."""
         for model in self._store.installed():
+            if self._only not in (None, model.program_id):
+                continue
             path = {
                 BlobName(BlobKind.PROGRAM, model.program_id): model.program_path,
                 BlobName(BlobKind.BLOB, model.model_id): model.model_path,
                 BlobName(BlobKind.BLOB, model.tokeniser_id): model.tokeniser_path,
             }.get(name)
-            if path is not None and self._only in (None, model.program_id):
-                try:
+            with suppress(OSError):
+                if path is not None:
                     return path.open("rb")
-                except OSError:
-                    continue
+                if name.kind is BlobKind.PROGRAM and (guided := model.sources().get(name.id)):
+                    return _temporary_file(guided.module)
         return None if self._others is None else self._others.open(name)
+
+
+def _temporary_file(data: bytes) -> BinaryIO:
+    with ExitStack() as undo:
+        file = undo.enter_context(tempfile.TemporaryFile())
+        file.write(data)
+        file.flush()
+        undo.pop_all()
+    return file
 
 
 def is_local_peer(peers: Sequence[PeerInfo], peer: PeerId) -> bool:
@@ -129,7 +143,7 @@ async def _download(
             progress(STAGE, pieces / count)
 
     try:
-        async with asyncio.timeout(IDLE_SECONDS) as idle:
+        async with asyncio.timeout(IDLE_SECONDS + bytes_max // HASH_BYTES_PER_SECOND) as idle:
             await fetch(transport, name, peers, path, bytes_max=bytes_max, progress=on_piece)
     except (BlobUnavailable, BlobTooLong, TransportError, TimeoutError) as error:
         reason = mask_unprintable(str(error)[:300]) or f"no data for {IDLE_SECONDS:g} s"

@@ -29,6 +29,8 @@ from noria.work.receipts import Status
 
 AHEAD_RECORDS: Final = 32
 """How far the voucher runs ahead of each unit's output. It rises when half of that has arrived."""
+AHEAD_RECORD_FUEL: Final = 10**9
+"""Beyond a quarter of that lead, a record counts at most this: dear tokens are slow, and need less lead."""
 UNITS_MAX: Final = 64
 """Most units in flight at one miner, including cancelled ones that it has not confirmed."""
 HEARTBEAT_MILLISECONDS: Final = 500
@@ -70,13 +72,22 @@ class StreamingAssignment(DirectedAssignment):
         return self._clock() < self._avoided_until, len(self.units)
 
     @property
+    def is_free(self) -> bool:
+        """Whether the miner has more workers than units of this job, and has not failed lately."""
+        return self.rank < (False, self._workers)
+
+    @property
     def owed(self) -> int:
         """Price in wei of the receipts and of the output that has none yet."""
         return self.budget.received + sum(unit.cost for unit in self.units.values())
 
     def due(self, records: int = AHEAD_RECORDS) -> int:
-        """Return the total in wei that lets each unit send this many further records."""
-        fuel = sum(unit.fuel_after(records) for unit in self.units.values())
+        """Return the total in wei that lets each unit send this many further records, or fewer dear ones."""
+        near = records // 4
+        fuel = sum(
+            min(unit.fuel_after(records), unit.fuel_after(near) + (records - near) * AHEAD_RECORD_FUEL)
+            for unit in self.units.values()
+        )
         return self.budget.received + fuel * self.budget.price
 
     def view(self) -> AssignmentView:
@@ -86,11 +97,11 @@ class StreamingAssignment(DirectedAssignment):
 
     # ------------------------------------------------------------ commands from the job
 
-    def start(self, order: StreamOrder) -> UnitStream:
+    def start(self, order: StreamOrder, model_bytes: int = 0) -> UnitStream:
         """Queue a unit. It fails at once if the miner is not usable."""
         self.started += 1
         number = self.started
-        unit = UnitStream(self.claimant.miner, self.budget.price, order, self._wake)
+        unit = UnitStream(self.claimant.miner, self.budget.price, order, self._wake, model_bytes)
         if self.is_usable:
             self.units[number] = unit
             self.has_orders.set()

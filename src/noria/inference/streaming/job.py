@@ -15,6 +15,7 @@ from noria.market.requester.assignment.connection import Connection
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.directed.job import DirectedJob, Exchange
 from noria.market.requester.errors import BudgetSpent, JobClosed, NoMiners, first_of
+from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.amounts import exact_amount
@@ -28,7 +29,15 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
 
     The job checks receipts and fuel claims, but compares no results: its owner does, and calls `ban`.
     Call `close` even if `open` fails. The parameters are those of `JobRunner`.
+    Set the attributes before `open`.
     """
+
+    is_guided: bool = False
+    """Whether the job runs its model's guided program."""
+    fuel_max: int = FORMER_FUEL_MAX
+    """The highest fuel limit that all its miners accept."""
+    model_bytes: int = 0
+    """The size of the files that a miner may have to load before a unit's first output."""
 
     @property
     def remaining(self) -> int:
@@ -41,9 +50,16 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
     # ------------------------------------------------------------ units
 
     async def choose(
-        self, fuel: int, *, exclude: Container[Address] = (), wait_seconds: float = CHOOSE_SECONDS
+        self,
+        fuel: int,
+        *,
+        exclude: Container[Address] = (),
+        wait_seconds: float = CHOOSE_SECONDS,
+        prefer: Address | None = None,
     ) -> Address:
         """Return a random one of the least busy miners that the job can pay for `fuel`.
+
+        It returns `prefer` instead if this job leaves that miner a free worker, and it has not failed lately.
 
         Raises
         ------
@@ -60,7 +76,8 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
             candidates = self._candidates(fuel, exclude)
             secrets.SystemRandom().shuffle(candidates)
             if usable := [each for each in candidates if each.is_usable]:
-                return min(usable, key=lambda each: each.rank).claimant.miner
+                preferred = [each for each in usable if each.claimant.miner == prefer and each.is_free]
+                return min(preferred or usable, key=lambda each: each.rank).claimant.miner
             if self._clock() >= deadline:
                 reason = (
                     first_of({each.reason for each in candidates} - {""}) or self._problem or "all are busy"
@@ -95,7 +112,7 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
     def start(self, miner: Address, order: StreamOrder) -> UnitStream:
         """Send a unit to one of the job's miners."""
         assignment = self._assignments[miner]
-        unit = assignment.start(order)
+        unit = assignment.start(order, self.model_bytes)
         self._fund(assignment)
         return unit
 

@@ -30,7 +30,8 @@ from noria.primitives.types import Address
 from noria.work.ids import ProgramId
 
 INSTALL_SECONDS: Final = 300.0
-"""How long a search waits for miners that install the model."""
+"""How long a search waits for miners that install the model, plus the time for its size."""
+INSTALL_BYTES_PER_SECOND: Final = 10**7
 RETRY_SECONDS: Final = 0.2
 INSTALLING: Final = "still installing it"
 WITHOUT_MODEL: Final = "without the model"
@@ -38,10 +39,11 @@ WITHOUT_MODEL: Final = "without the model"
 
 @dataclass(frozen=True, slots=True)
 class ModelOffer:
-    """A connected miner that has the model."""
+    """A connected miner that has the model, and whether it also offers the guided program."""
 
     miner: Address
     peer: PeerId
+    is_guided: bool = False
 
 
 def draw_order(capacities: Mapping[Address, int], dice: random.Random) -> list[Address]:
@@ -54,7 +56,8 @@ def draw_order(capacities: Mapping[Address, int], dice: random.Random) -> list[A
 class ModelSearch:
     """Asks miners for one model.
 
-    With `install`, miners on this machine may fetch it from `transport`. `notify` reports the wait for them.
+    With `install`, miners on this machine may fetch it from `transport`. `notify` reports the wait for them,
+    which grows with the model's `size_bytes`. `guided` is the id of its guided program.
     """
 
     def __init__(
@@ -64,10 +67,13 @@ class ModelSearch:
         program: ProgramId,
         *,
         install: bool = False,
+        guided: ProgramId | None = None,
+        size_bytes: int = 0,
         notify: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._access, self._transport, self._program = access, transport, program
         self._request, self._notify = Models(program if install else None), notify
+        self._guided, self._install_seconds = guided, INSTALL_SECONDS + size_bytes // INSTALL_BYTES_PER_SECOND
 
     async def draw(
         self,
@@ -76,10 +82,12 @@ class ModelSearch:
         max_price: int | None = None,
         named: Sequence[Address] = (),
         banned: Container[Address] = (),
+        prefer_guided: bool = False,
     ) -> list[ModelOffer]:
         """Draw 1 to `count` miners that offer the model, by the capacity that their bonds cover.
 
         `max_price` is in wei per fuel, without the royalty. `named` limits the search to some miners.
+        With `prefer_guided`, all of them offer the guided program, unless that would give fewer miners.
 
         Raises
         ------
@@ -102,23 +110,24 @@ class ModelSearch:
                     capacities[miner] = found.capacity
         waiting = draw_order(capacities, random.SystemRandom())[:ASKED_MAX]
         loop = asyncio.get_running_loop()
-        deadline, has_notified = loop.time() + INSTALL_SECONDS, False
+        deadline, has_notified = loop.time() + self._install_seconds, False
         offers: list[ModelOffer] = []
         while True:
             for group in groups(waiting):
                 answers.update(zip(group, await asyncio.gather(*map(self._ask, group)), strict=True))
                 offers = [each for each in answers.values() if isinstance(each, ModelOffer)]
-                if len(offers) >= count:
-                    return offers[:count]
+                preferred = [each for each in offers if each.is_guided or not prefer_guided]
+                if len(preferred) >= count:
+                    return preferred[:count]
             waiting = [miner for miner in waiting if answers[miner] == INSTALLING]
             if not waiting or loop.time() >= deadline:
                 break
             if not has_notified:
                 has_notified = True
-                self._notify(f"waiting up to {INSTALL_SECONDS:g} s for miners that install the model")
+                self._notify(f"waiting up to {self._install_seconds:g} s for miners that install the model")
             await asyncio.sleep(RETRY_SECONDS)
         if offers:
-            return offers
+            return offers[:count]
         reasons = "; ".join(f"{n} {reason}" for reason, n in Counter(answers.values()).most_common(4))
         raise NoMiners(
             f"no miner offers the model 0x{self._program.hex()} ({reasons or 'none is registered'}): "
@@ -139,7 +148,7 @@ class ModelSearch:
             return "unreachable"
         peer = PeerId(contact.peer)
         if self._program in answer.models:
-            return ModelOffer(miner, peer)
+            return ModelOffer(miner, peer, self._guided in answer.models)
         if answer.installing and self._request.install and is_local_peer(self._transport.peers(), peer):
             return INSTALLING
         return f"unable to run it: {plain_text(answer.problem)}" if answer.problem else WITHOUT_MODEL

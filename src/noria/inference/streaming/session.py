@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from noria.inference.streaming import unit_stream
 from noria.inference.streaming.assignment import StreamingAssignment
@@ -16,6 +17,10 @@ from noria.market.requester.assignment.connection import (
 )
 from noria.market.requester.assignment.result_poller import POLLS_MAX
 from noria.work.ids import blob_id
+
+INLINE_PARTS: Final = 8
+"""Enough for any model's input. A blob would count against the job's quota until the job ends."""
+UPLOAD_BYTES_PER_SECOND: Final = 100_000
 
 
 class StreamingSession:
@@ -46,18 +51,22 @@ class StreamingSession:
                 await assignment.has_orders.wait()
                 continue
             number, order = found
-            unit = messages.Unit(number, order.fuel_limit, [await self._part(order.input)])
+            unit = messages.Unit(number, order.fuel_limit, await self._parts(order.input))
             kind = messages.Order if order.fuel_bound is None else messages.Stream
             request = kind(claimant.job, claimant.k, [unit], assignment.next_voucher())
-            answer = await self._connection.ask(request, Ordered, timeout_seconds=unit_stream.SILENT_SECONDS)
+            timeout = unit_stream.SILENT_SECONDS + len(order.input) / UPLOAD_BYTES_PER_SECOND
+            answer = await self._connection.ask(
+                request, Ordered, timeout_seconds=min(timeout, messages.WORK_SECONDS)
+            )
             assignment.on_ordered(number, answer)
 
-    async def _part(self, data: bytes) -> BytesPart | BlobPart:
-        if len(data) <= messages.INLINE_BYTES_MAX:
-            return BytesPart(data)
+    async def _parts(self, data: bytes) -> list[BytesPart | BlobPart]:
+        size = messages.INLINE_BYTES_MAX
+        if len(data) <= INLINE_PARTS * size:
+            return [BytesPart(data[start : start + size]) for start in range(0, len(data), size)]
         blob = blob_id(data)
         await put_blob(self._connection, self._assignment.claimant, blob, data, ANSWER_SECONDS)
-        return BlobPart(blob, len(data))
+        return [BlobPart(blob, len(data))]
 
     async def _poll(self, polling: set[int], index: int) -> None:
         """Poll if there is news for the miner, or if none of the other pollers is `polling`."""

@@ -16,6 +16,8 @@ SILENT_SECONDS: Final = 4.0
 """Time for a miner's answer, on top of the time that the request asks it to wait."""
 START_SECONDS: Final = 30.0
 """Time for a miner to find a free worker and load the program."""
+LOAD_BYTES_PER_SECOND: Final = 5 * 10**7
+"""Adds to that time: a new worker hashes the weights, perhaps from a cold disk."""
 STALL_SECONDS: Final = 5.0
 """How far a running unit may fall behind the slowest accepted pace."""
 FUEL_PER_SECOND_MIN: Final = 5 * 10**8
@@ -58,14 +60,22 @@ class UnitStream:
         Whether the miner may have the order, and whether it certainly has.
     """
 
-    def __init__(self, miner: Address, price: int, order: StreamOrder, on_cancel: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        miner: Address,
+        price: int,
+        order: StreamOrder,
+        on_cancel: Callable[[], None],
+        model_bytes: int = 0,
+    ) -> None:
         self.miner, self.order, self._price, self._on_cancel = miner, order, price, on_cancel
         self.fuel = 0
         self.output = bytearray()
         self.is_sent = self.is_accepted = self.is_cancelled = False
         self._clock = asyncio.get_running_loop().time
         self.began_at = self._clock()
-        self._due = self.began_at + START_SECONDS
+        self._load_seconds = model_bytes / LOAD_BYTES_PER_SECOND
+        self._due = self.began_at + START_SECONDS + self._load_seconds
         self._outcome: VerifiedResult | Exception | None = None
         self._ended = asyncio.Event()
 
@@ -163,7 +173,8 @@ class UnitStream:
 
     def extend(self) -> None:
         """Restart the time limit, because the delay is not the miner's fault."""
-        self._due = self._clock() + (STALL_SECONDS if self.output else START_SECONDS)
+        start_seconds = START_SECONDS + (0 if self.is_cancelled else self._load_seconds)
+        self._due = self._clock() + (STALL_SECONDS if self.output else start_seconds)
 
     @property
     def is_overdue(self) -> bool:

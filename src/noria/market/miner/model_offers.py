@@ -8,6 +8,7 @@ from typing import Protocol
 
 from noria.market.messages import ModelList, Models
 from noria.network.peers import PeerId
+from noria.work.pool.prompts import PromptReuse
 from noria.work.workers import ProgramSource
 
 
@@ -27,7 +28,10 @@ class ModelOffers(Protocol):
         """Return a model that was on offer at the last `refresh`."""
 
     def fit(self, units: Collection[OfferedModel], reserved_bytes: int = 0) -> bool:
-        """Return whether units of these models fit in memory together, beside what native calls reserve."""
+        """Return whether units of these models fit in memory beside the prompt caches and native calls."""
+
+    def reuse(self, requester: bytes, program: bytes, input: bytes) -> PromptReuse:
+        """Return a unit's access to the workers' prompt caches."""
 
     async def refresh(self) -> None:
         """Find the models that were installed or removed."""

@@ -51,7 +51,7 @@ SECRET_TAG: Final = b"noria/nonces/1"
 MARGIN_EPOCHS: Final = 4
 """Epochs to keep a batch beyond the credit window, because draws use older snapshots."""
 MODEL_MEMORY_SHARE: Final = 0.75
-"""The share of the machine's memory that the weights and contexts of running units may take."""
+"""The share of the machine's memory for prompt caches, and the weights and contexts of running units."""
 
 _log = structlog.get_logger(__name__)
 
@@ -125,6 +125,7 @@ async def start_market(
         ModelStore(config.models),
         int(MODEL_MEMORY_SHARE * total_memory_bytes()),
         node.transport if config.install_models else None,
+        workers=workers,
     )
     stack.push_async_callback(models.close)
     native = None

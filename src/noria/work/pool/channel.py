@@ -15,14 +15,15 @@ RUN: Final = 1
 """Pool: run a unit. ``number`` is the fuel limit, ``other`` 1 if the worker may ask for a fresh process;
 parts: program id, path of the module, input. For a sealed unit, a worker process gets the job key after the
 program id, and an enclave gets the job's number instead of the path. A worker process also accepts a zero
-byte and the folder of blobs after the path, and the flags `STREAMS` and `HAS_FOLDER` in ``status``."""
+byte and a marshalled tuple after the path: the folder of blobs, the module or no bytes, and the requester and
+size of the prompt cache or None. It accepts the flags `STREAMS` and `HAS_FOLDER` in ``status``."""
 PROGRESS: Final = 2
 """Worker: a program is being loaded. ``number`` of ``other`` functions are compiled; parts: stage."""
 RUNNING: Final = 3
 """Worker: the program is loaded and the unit runs."""
 DONE: Final = 4
 """Worker: the unit ended with ``status`` after ``seconds``; ``number`` is its fuel. Parts: output, log,
-and an enclave's signature."""
+and an enclave's signature. ``other`` counts the tokens from the prompt cache."""
 FRESH: Final = 5
 """Worker: compilation used a lot of memory, so the unit should run in a fresh process."""
 REFUSED: Final = 6

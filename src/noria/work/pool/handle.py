@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import marshal
 import os
 import signal
 import socket
@@ -11,18 +12,19 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Final, Protocol
 
 import noria
 from noria._core import CacheFailure, InvalidProgram, SealBroken
 from noria.primitives.text import mask_unprintable
-from noria.primitives.types import Hash32
+from noria.primitives.types import FUEL_MAX, Hash32
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.ids import BlobId, ProgramId
 from noria.work.pool import channel
 from noria.work.pool.channel import Channel, ChannelClosed, Frame, MalformedFrame
+from noria.work.pool.prompts import PromptReuse
 from noria.work.receipts import InvalidReceipt, Status, status_of
 from noria.work.sealing import JobKey
 
@@ -34,6 +36,8 @@ CLOSE_SECONDS: Final = 2.0
 """How long to wait for a worker to exit."""
 COMPILER_BYTES: Final = 192 << 20
 """A worker whose peak memory exceeds this after compiling is replaced, to release the memory."""
+MODEL_FUEL_PER_SECOND: Final = 10**9
+"""About a tenth of a model's usual pace."""
 STDERR_TAIL_BYTES: Final = 2000
 """The number of bytes read from the end of a dead worker's standard error."""
 
@@ -58,12 +62,14 @@ class ProgramSource:
     """A program's id and the path of its module as delivered.
 
     Workers read the file only if the cache has no compiled code for the program, or if it has blobs.
-    `blobs` is their folder, in which each file's name is its blob id in hexadecimal.
+    `blobs` is their folder, in which each file's name is its blob id in hexadecimal. A small program with
+    blobs may give its `module`, which then replaces the file.
     """
 
     id: ProgramId
     path: Path
     blobs: Path | None = None
+    module: bytes = field(default=b"", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +90,8 @@ class Outcome:
         Its running time on this machine.
     signature
         The signature of the enclave that ran it, or empty.
+    reused_tokens
+        The number of tokens that it took from its worker's prompt cache.
     """
 
     status: Status
@@ -92,6 +100,7 @@ class Outcome:
     fuel: int
     seconds: float
     signature: bytes = b""
+    reused_tokens: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +156,7 @@ class UnitOrder(Protocol):
     job: int | None
     job_key: JobKey | None
     on_output: OnOutput | None
+    reuse: PromptReuse | None
     streamed_bytes: int
     is_stopping: bool
 
@@ -263,10 +273,14 @@ class WorkerProcess:
         """
         program, source = unit.program, unit.folder
         is_loaded = (program.id, program.blobs) in self._loaded
-        limit = self.settings.unit_seconds if is_loaded else self.settings.load_seconds
+        reuse, unit_seconds = unit.reuse, self.settings.unit_seconds
+        if reuse is not None:
+            unit_seconds = max(unit_seconds, model_seconds(unit.fuel_limit))
+        limit = unit_seconds if is_loaded else self.settings.load_seconds
         path = os.fsencode(program.path)
         if program.blobs is not None:
-            path += b"\0" + os.fsencode(program.blobs.absolute())
+            cache = None if reuse is None else (reuse.requester, reuse.cache_bytes)
+            path += b"\0" + marshal.dumps((str(program.blobs.absolute()), program.module, cache))
         first = program.id + (unit.job_key.secret if unit.job_key else b"")
         flags = channel.STREAMS * (unit.on_output is not None) | channel.HAS_FOLDER * (source is not None)
         request = Frame(
@@ -291,7 +305,7 @@ class WorkerProcess:
                 elif answer.kind == channel.RUNNING:
                     loading(None)
                     self._loaded.add((program.id, program.blobs))
-                    is_loaded, limit = True, self.settings.unit_seconds
+                    is_loaded, limit = True, unit_seconds
                     deadline = time.monotonic() + limit
                 elif answer.kind == channel.OUTPUT:
                     # The channel checks the deadline only when it has to wait.
@@ -341,6 +355,11 @@ class WorkerProcess:
         return f"a worker ended with exit code {code}" + (f": {last_line}" if last_line else "")
 
 
+def model_seconds(fuel_limit: int) -> float:
+    """Return the time that a model's unit may need on a slow machine. It can exceed a pool's timeout."""
+    return min(fuel_limit, FUEL_MAX) / MODEL_FUEL_PER_SECOND
+
+
 def _pass_on(unit: UnitOrder, part: Frame) -> None:
     """Deliver a part, unless an earlier attempt has done so. Every attempt writes the same parts."""
     if unit.on_output is not None and part.other == unit.streamed_bytes and not unit.is_stopping:
@@ -383,7 +402,9 @@ def outcome_of(answer: Frame) -> Outcome | None:
             status = status_of(answer.status)
         except InvalidReceipt as error:
             raise WorkerLost(f"a worker sent an invalid reply: {error}") from None
-        return Outcome(status, answer.first, answer.second, answer.number, answer.seconds, answer.third)
+        return Outcome(
+            status, answer.first, answer.second, answer.number, answer.seconds, answer.third, answer.other
+        )
     if answer.kind == channel.FRESH:
         return None
     message = answer.second.decode(errors="replace")

@@ -6,6 +6,7 @@ few, because each one slows every start.
 
 from __future__ import annotations
 
+import errno
 import marshal
 import os
 import resource
@@ -95,14 +96,15 @@ class Worker:
         self.programs: OrderedDict[tuple[bytes, str], _core.Program] = OrderedDict()
         self.refusals: dict[bytes, tuple[float, _core.NoriaError]] = {}
         self.used: _core.Program | None = None
-        self.context_bytes = 0
+        self.context_bytes = self.prompt_bytes = 0
+        self.prompts: _core.PromptCache | None = None
         self.manifest = b""
         self.places: dict[bytes, tuple[bytes, int, int]] = {}
         self.limit_memory()
 
     def limit_memory(self) -> None:
-        """Allow a unit's memory and its model's context, whose buffers grow by a quarter at a time."""
-        _limit_memory(self.memory_bytes + self.context_bytes * 5 // 4)
+        """Allow a unit's memory, the prompt cache and a context, whose buffers grow by quarters."""
+        _limit_memory(self.memory_bytes + self.prompt_bytes + self.context_bytes * 5 // 4)
 
     def serve(self) -> None:
         """Answer one request after another."""
@@ -132,12 +134,13 @@ class Worker:
         """Run a unit."""
         self.start()
         program_id, job_key = request.first[:32], request.first[32:] or None
-        path, _, blobs = os.fsdecode(request.second).partition("\0")
+        path, _, model = request.second.partition(b"\0")
+        blobs, module, reuse = marshal.loads(model) if model else ("", b"", None)
         # An uploaded copy of an installed model's program must not find the model loaded.
         key = program_id, blobs
         program = self.programs.get(key)
         if program is None:
-            program, compiled = self.load(program_id, path, blobs)
+            program, compiled = self.load(program_id, os.fsdecode(path), blobs, module)
             # Mapped weights raise the peak too, and a fresh process would only verify them again.
             if compiled and not blobs and request.other and _peak_memory_bytes() > self.compiler_bytes:
                 return Frame(messages.FRESH)
@@ -149,12 +152,29 @@ class Worker:
         if program.context_bytes != self.context_bytes:
             self.context_bytes = program.context_bytes
             self.limit_memory()
-        begin = time.perf_counter()
+        if reuse is not None:
+            program = self.with_prompts(program, *reuse)
+        begin, reused = time.perf_counter(), self.reused_tokens()
         on_output = self.send_output if request.status & messages.STREAMS else None
         files = (self.manifest, self.read_chunk) if request.status & messages.HAS_FOLDER else ()
         outcome = program.run(request.third, request.number, job_key, on_output, *files)
         seconds, self.used = time.perf_counter() - begin, program
-        return Frame(messages.DONE, outcome.status, outcome.fuel, 0, seconds, outcome.output, outcome.log)
+        reused = self.reused_tokens() - reused
+        return Frame(
+            messages.DONE, outcome.status, outcome.fuel, reused, seconds, outcome.output, outcome.log
+        )
+
+    def with_prompts(self, program: _core.Program, requester: bytes, size_bytes: int) -> _core.Program:
+        """Give a program the prompt cache. A new size empties it."""
+        if size_bytes != self.prompt_bytes:
+            self.prompts = _core.PromptCache(size_bytes) if size_bytes else None
+            self.prompt_bytes = size_bytes
+            self.limit_memory()
+        return program if self.prompts is None else program.with_prompt_cache(self.prompts, requester)
+
+    def reused_tokens(self) -> int:
+        """Return the prompt cache's counter."""
+        return 0 if self.prompts is None else self.prompts.reused_tokens
 
     def read_chunk(self, chunk: bytes) -> bytes:
         """Read a chunk of the latest folder."""
@@ -166,7 +186,9 @@ class Worker:
         """Pass on a part of a streaming unit's output."""
         self.channel.send(Frame(messages.OUTPUT, 0, fuel, offset, first=data))
 
-    def load(self, program_id: bytes, path: str, blobs: str) -> tuple[_core.Program, bool]:
+    def load(
+        self, program_id: bytes, path: str, blobs: str, module: bytes = b""
+    ) -> tuple[_core.Program, bool]:
         """Return a program, and whether it had to be compiled."""
         assert self.sandbox is not None
         program = self.sandbox.load_cached(program_id)
@@ -176,8 +198,9 @@ class Worker:
         if refusal is not None and time.monotonic() - tried_at < REFUSAL_SECONDS:
             raise refusal
         try:
-            with open(path, "rb") as file:  # noqa: PTH123
-                module = file.read()
+            if not module:
+                with open(path, "rb") as file:  # noqa: PTH123
+                    module = file.read()
         except OSError as error:
             raise _Missing(
                 f"program {program_id.hex()} cannot be read from {path}: {error.strerror}; install it again"
@@ -220,7 +243,9 @@ class Worker:
 
 
 _ADDRESS_BYTES: Final = 16 << 30
-"""Covers the reservations for a unit's memory and exceptions, 4 GiB each, and for stacks and weights."""
+"""Covers the reservations for a unit's memory and exceptions, 4 GiB each, stacks and small weights."""
+_MODEL_ADDRESS_BYTES: Final = 32 << 30
+"""Also covers the largest weights, which each of a model's two programs maps."""
 
 
 def _attempt(run: Callable[[Frame], Frame], request: Frame) -> Frame:
@@ -235,7 +260,8 @@ def _attempt(run: Callable[[Frame], Frame], request: Frame) -> Frame:
     except _core.SealBroken as error:
         return _error_frame(messages.BROKEN, str(error))
     except _Missing as error:
-        return _error_frame(messages.MISSING, str(error))
+        advice = _address_advice(request) if os.strerror(errno.ENOMEM) in str(error) else ""
+        return _error_frame(messages.MISSING, f"{error}{advice}")
     except UnreadableChunk as error:
         chunk, reason = error.args
         return Frame(messages.NO_CHUNK, first=chunk, second=reason.encode(errors="replace"))
@@ -243,21 +269,23 @@ def _attempt(run: Callable[[Frame], Frame], request: Frame) -> Frame:
         raise
     except MemoryError:
         return _error_frame(
-            messages.FAILED, f"no memory for the unit{_address_advice()}; run fewer units at once, then retry"
+            messages.FAILED,
+            f"no memory for the unit{_address_advice(request)}; run fewer units at once, then retry",
         )
     except BaseException as error:
         # This includes engine panics, after which the process must not run another unit.
-        return _error_frame(messages.FAILED, f"{type(error).__name__}: {error}{_address_advice()}")
+        return _error_frame(messages.FAILED, f"{type(error).__name__}: {error}{_address_advice(request)}")
 
 
-def _address_advice() -> str:
+def _address_advice(request: Frame) -> str:
     """Return the remedy if a limit on the address space may have caused a failure."""
     limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-    if limit == resource.RLIM_INFINITY or limit >= _ADDRESS_BYTES:
+    needed = _MODEL_ADDRESS_BYTES if b"\0" in request.second else _ADDRESS_BYTES
+    if limit == resource.RLIM_INFINITY or limit >= needed:
         return ""
     return (
         f" (this process has {limit / 2**30:.1f} GiB of address space, and the sandbox reserves up to "
-        f"{_ADDRESS_BYTES >> 30}: raise `ulimit -v`)"
+        f"{needed >> 30}: raise `ulimit -v`)"
     )
 
 

@@ -8,9 +8,10 @@ import os
 import threading
 import time
 import weakref
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from heapq import heappop, heappush
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from noria._core import MachineFailure
 from noria.primitives.interpreter_exit import interruptible
 from noria.primitives.types import UINT64_MAX
 from noria.work.ids import InvalidFuelLimit
+from noria.work.pool import prompts
 from noria.work.pool.channel import PART_BYTES_MAX
 from noria.work.pool.handle import ListenerFailed, Loading, Outcome, Worker, WorkerLost, WorkerProcess
 from noria.work.pool.unit_future import UnitFuture
@@ -73,6 +75,8 @@ class PoolStats:
         Total fuel of the finished units.
     busy_seconds
         Total time of all workers, including start-up, loading and failed attempts.
+    reused_tokens
+        Tokens that finished units took from the prompt caches.
     """
 
     workers: int
@@ -86,6 +90,7 @@ class PoolStats:
     processes: int = 0
     fuel: int = 0
     busy_seconds: float = 0.0
+    reused_tokens: int = 0
 
 
 class PoolState:
@@ -107,7 +112,9 @@ class PoolState:
         self.closing = False
         self.counts = asdict(PoolStats(workers))
         self.loads: dict[_WorkerThread, Loading] = {}
-        self.workers = [_WorkerThread(self) for _ in range(workers)]
+        self.workers = [_WorkerThread(self, number) for number in range(workers)]
+        self.idle = dict.fromkeys(self.workers)
+        """The workers without a unit, longest idle first."""
         self.threads = [
             threading.Thread(target=worker.serve, name=f"noria-worker-{number}", daemon=True)
             for number, worker in enumerate(self.workers)
@@ -145,7 +152,7 @@ class PoolState:
             self.sequence += 1
             self.queued_bytes += size
             self.count(queued=1)
-            self.work.notify()
+            self.work.notify(1 if unit.reuse is None else len(self.workers))
 
     def has_space(self, size: int) -> bool:
         """Whether an input of this size may join the queue."""
@@ -210,15 +217,22 @@ class PoolState:
         if os.getpid() != self.owner:
             raise PoolForked(f"this pool belongs to process {self.owner}; create a new pool after a fork")
 
-    def next_unit(self) -> UnitFuture[Any] | None:
+    def next_unit(self, worker: _WorkerThread) -> UnitFuture[Any] | None:
         """Wait for the next unit. Return None once the pool is closing and the queue is empty."""
         while True:
+            seconds = worker.expire_prompts()
             with self.lock:
-                while not self.heap:
-                    if self.closing:
-                        return None
-                    self.work.wait()
+                if not self.heap and self.closing:
+                    del self.idle[worker]
+                    return None
+                if not self.heap or not self.is_for(worker, self.heap[0][-1]):
+                    self.work.wait(seconds)
+                    continue
                 unit = heappop(self.heap)[-1]
+                del self.idle[worker]
+                if unit.reuse is not None or (self.heap and self.heap[0][-1].reuse is not None):
+                    # Others may have gone back to sleep because it was this worker's turn.
+                    self.work.notify_all()
                 was_queued = unit.is_queued
                 if was_queued:
                     self.unqueue(unit)
@@ -228,9 +242,15 @@ class PoolState:
                 return unit
             with self.lock:
                 self.running.discard(unit)
+                self.idle[worker] = None
                 self.count(cancelled=int(was_queued))
 
     # ---------------------------------------------------------------- with the lock held
+
+    def is_for(self, worker: _WorkerThread, unit: UnitFuture[Any]) -> bool:
+        """Return whether an idle worker should take a unit. No unit waits for a busy worker's cache."""
+        reuse = unit.reuse
+        return reuse is None or worker is max(self.idle, key=lambda each: each.familiarity(reuse))
 
     def unqueue(self, unit: UnitFuture[Any]) -> None:
         """Subtract a unit from the queue's counters."""
@@ -248,14 +268,31 @@ class PoolState:
 class _WorkerThread:
     """One pool thread and the worker process that it supervises."""
 
-    def __init__(self, pool: PoolState) -> None:
-        self.pool = pool
+    def __init__(self, pool: PoolState, number: int) -> None:
+        self.pool, self.number = pool, number
         self.process: Worker | None = None
+        self.marks: deque[frozenset[int]] = deque(maxlen=prompts.PROMPTS_REMEMBERED)
+        """Those of the latest prompts in the process's cache. The pool's lock guards changes."""
+        self.prompts_until = 0.0
+
+    def familiarity(self, reuse: prompts.PromptReuse) -> int:
+        """Estimate how much of a prompt this worker has; -1 if it may keep no cache."""
+        if self.number >= reuse.caches:
+            return -1
+        return max((len(marks & reuse.marks) for marks in self.marks), default=0)
+
+    def expire_prompts(self) -> float | None:
+        """End a process whose cache is unused. Return the seconds that a cache has left, if there is one."""
+        if self.marks:
+            if (seconds := self.prompts_until - time.monotonic()) > 0:
+                return seconds
+            self.discard()
+        return None
 
     def serve(self) -> None:
         """Run units until the pool closes."""
         try:
-            while (unit := self.pool.next_unit()) is not None:
+            while (unit := self.pool.next_unit(self)) is not None:
                 self.execute(unit)
                 del unit
         finally:
@@ -268,6 +305,8 @@ class _WorkerThread:
         error: Exception | None = None
         lost: list[str] = []
         may_be_replaced = True
+        if unit.reuse is not None and self.number >= unit.reuse.caches:
+            unit.reuse = replace(unit.reuse, cache_bytes=0)
         while outcome is None and error is None and len(lost) < ATTEMPTS and not unit.is_stopping:
             begin = time.monotonic()
             try:
@@ -318,6 +357,8 @@ class _WorkerThread:
         with pool.lock:
             unit.is_finished = True
             pool.running.discard(unit)
+            # A conversation's next turn may arrive as soon as the future is complete.
+            pool.idle[self] = None
             stopped = unit.is_stopping
             given_up = not stopped and outcome is None and error is None
             pool.count(
@@ -327,6 +368,10 @@ class _WorkerThread:
             )
             if outcome is not None and not stopped:
                 pool.count(units=1, fuel=outcome.fuel, failed=int(outcome.status != Status.OK))
+                if unit.reuse is not None and unit.reuse.cache_bytes:
+                    pool.count(reused_tokens=outcome.reused_tokens)
+                    self.marks.append(unit.reuse.marks)
+                    self.prompts_until = time.monotonic() + prompts.IDLE_SECONDS
         try:
             if stopped:
                 # The worker is dying, or about to.
@@ -340,10 +385,14 @@ class _WorkerThread:
             # The thread must survive a future that the user completed, or a callback that raises SystemExit.
             LOGGER.critical("a callback of a unit failed", exc_info=True)
 
-    def discard(self, unit: UnitFuture[Any]) -> None:
+    def discard(self, unit: UnitFuture[Any] | None = None) -> None:
         """Kill the worker. The next unit starts a new one."""
         with self.pool.lock:
-            unit.process = None
+            if unit is not None:
+                unit.process = None
+            if self.marks:
+                self.marks.clear()
+                self.pool.work.notify_all()
         if self.process is not None:
             self.process.close()
             self.process = None

@@ -11,6 +11,7 @@ from noria.work.files.manifest import folder_program
 from noria.work.files.source import FolderSource
 from noria.work.ids import BlobId, UnitId, blob_id, unit_id
 from noria.work.pool.handle import OnOutput, Outcome, ProgramSource, Worker
+from noria.work.pool.prompts import PromptReuse
 from noria.work.receipts import Status
 from noria.work.sealing import JobKey
 
@@ -74,6 +75,8 @@ class UnitFuture(Future[T], Generic[T]):
     folder
         For a `WorkerPool`: the unit's files. The outcome's output then includes the changed files; see
         `noria.work.files.output`. It excludes `job`, `job_key` and `on_output`.
+    reuse
+        For a model's unit in a `WorkerPool`: its access to the prompt caches.
 
     Attributes
     ----------
@@ -92,6 +95,7 @@ class UnitFuture(Future[T], Generic[T]):
         job_key: JobKey | None = None,
         on_output: OnOutput | None = None,
         folder: FolderSource | None = None,
+        reuse: PromptReuse | None = None,
     ) -> None:
         if folder is not None and (job, job_key, on_output) != (None, None, None):
             raise ValueError("a unit with a folder can be neither sealed nor streamed")
@@ -103,6 +107,7 @@ class UnitFuture(Future[T], Generic[T]):
         self.job = job
         self.job_key = job_key
         self.on_output = on_output
+        self.reuse = reuse
         self.streamed_bytes = 0
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude

@@ -9,13 +9,18 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from noria._core import Sandbox
 from noria.market.requester.units import WorkUnit
 from noria.work.files.source import FolderSource
+from noria.work.pool.prompts import PromptReuse
+from noria.work.runtimes.memory import total_memory_bytes
 from noria.work.sealing import JobKey
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
+
+PROMPT_BYTES_MAX: Final = 1 << 30
+"""The largest context of any model."""
 
 
 class LocalExecution(Protocol):
@@ -51,11 +56,22 @@ class PoolExecution:
         Maximum number of concurrent runs.
     job_key
         The key of a confidential job. Inputs and outcomes are then sealed, exactly as in an enclave.
+    requester
+        With it, a model's units reuse earlier prompts. They take at most an eighth of the machine's memory.
     """
 
     def __init__(
-        self, program: ProgramSource, cache: Path, workers: int = 1, job_key: JobKey | None = None
+        self,
+        program: ProgramSource,
+        cache: Path,
+        workers: int = 1,
+        job_key: JobKey | None = None,
+        *,
+        requester: bytes | None = None,
     ) -> None:
+        self._reuse = None
+        if requester is not None:
+            self._reuse = PromptReuse(requester, 1, min(PROMPT_BYTES_MAX, total_memory_bytes() // 8))
         self._job_key = job_key
         self._program = program
         self._cache = cache
@@ -89,7 +105,9 @@ class PoolExecution:
     async def _run(
         self, input: bytes, fuel_limit: int, job_key: JobKey | None, folder: FolderSource | None
     ) -> Outcome:
-        unit = self._started().submit(self._program, input, fuel_limit, job_key=job_key, folder=folder)
+        unit = self._started().submit(
+            self._program, input, fuel_limit, job_key=job_key, folder=folder, reuse=self._reuse
+        )
         try:
             return await asyncio.wrap_future(unit)
         except asyncio.CancelledError:
