@@ -1179,8 +1179,6 @@ class ModelImport:
     def context_max(self) -> int: ...
     def tensors(self) -> list[tuple[str, int, int]]:
         """Return the GGUF name, rows and columns of each required tensor."""
-    def convert(self, read: Callable[[str], tuple[str, bytes]]) -> bytes:
-        """Return the model blob."""
     def write(self, read: Callable[[str], tuple[str, bytes]], write: Callable[[bytes], object]) -> None:
         """Pass the model blob to ``write`` in parts of about 8 MiB."""
     def float_losses(self, read: Callable[[str], tuple[str, bytes]], tokens: list[int]) -> list[float]:

@@ -74,12 +74,6 @@ impl ModelImport {
         self.0.tensors()
     }
 
-    fn convert<'py>(&self, py: Python<'py>, read: Py<PyAny>) -> PyResult<Bound<'py, PyAny>> {
-        let buffer = py.import("io")?.call_method0("BytesIO")?;
-        self.write(py, read, buffer.getattr("write")?.unbind())?;
-        buffer.call_method0("getvalue")
-    }
-
     fn write(&self, py: Python<'_>, read: Py<PyAny>, write: Py<PyAny>) -> Result<(), Failure> {
         let write =
             |part: &[u8]| Python::attach(|py| write.call1(py, (PyBytes::new(py, part),)).map(drop).map_err(Failure));

@@ -87,9 +87,9 @@ async def test_a_conversation_stays_with_its_miner(serve, honest):
         assert (await served.ask(messages=[system, *rest])).usage.noria["miners"] == [served.names[miner]]
 
 
-def test_the_longest_recent_beginning_draws_one_prompt(monkeypatch):
+def test_the_longest_recent_beginning_draws_a_few_prompts(monkeypatch):
     monkeypatch.setattr(conversations, "CONVERSATIONS_MAX", 3)
     known = conversations.Conversations()
     for length in (10, 30, 20, 40):
         known.remember(range(length), length)
-    assert [known.take(range(40)) for _ in range(3)] == [30, 20, None]
+    assert [known.take(range(40)) for _ in range(9)] == [*[30] * 4, *[20] * 4, None]

@@ -118,7 +118,7 @@ def test_each_call_needs_one_result_in_any_order(parse):
             results(ids)
 
 
-def test_a_model_thinks_only_when_asked(parse, monkeypatch):
+def test_a_model_thinks_when_asked_or_always(parse, monkeypatch):
     monkeypatch.setattr(LanguageModel, "can_think", True)
     monkeypatch.setattr(LanguageModel, "chat_prompt", lambda *_, instruction, thinking: [int(thinking)])
     for effort, enabled, thinks in [
@@ -130,6 +130,8 @@ def test_a_model_thinks_only_when_asked(parse, monkeypatch):
     ]:
         body = {"reasoning_effort": effort, "chat_template_kwargs": {"enable_thinking": enabled}}
         assert parse(body).prompt == (thinks,)
+    monkeypatch.setattr(LanguageModel, "always_thinks", True)
+    assert parse({}).prompt == (1,)
 
 
 def test_a_deep_schema_is_refused(parse):

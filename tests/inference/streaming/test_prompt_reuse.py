@@ -114,3 +114,12 @@ async def test_a_job_prefers_a_miner_only_while_it_is_free(world):
 def test_two_requesters_share_no_mark_of_any_input(data):
     offered = OfferedModels(ModelStore(), 0)
     assert offered.reuse(b"ann", b"", data).marks.isdisjoint(offered.reuse(b"bob", b"", data).marks)
+
+
+def test_a_callback_can_wait_for_the_next_turn(turn, monkeypatch):
+    monkeypatch.setattr("noria.work.pool.threads.PREFERENCE_SECONDS", 0.01)
+    release, answered, text = threading.Event(), threading.Event(), [9] * 40
+    first = turn(b"ann", text, on_output=lambda *_: release.wait(60))
+    first.add_done_callback(lambda _: turn(b"ann", text).result(30) and answered.set())
+    release.set()
+    assert answered.wait(30)

@@ -103,6 +103,14 @@ def test_llamas_marker_demands_a_call():
     assert not grammar.allows([MARKER, *b"a"])
 
 
+@pytest.mark.parametrize("parallel", [False, True])
+def test_a_cut_after_a_call_is_no_success_if_more_could_follow(parallel):
+    form = AnswerForm(QWEN, tools=[Tool("f", "", {})], parallel=parallel)
+    call = '<tool_call>{"name": "f", "arguments": {}}</tool_call>'
+    assert read(form, call)
+    assert bool(read(form, call, is_cut=True)) != parallel
+
+
 def test_a_cut_number_is_no_success():
     form = AnswerForm(QWEN, schema={})
     assert read(form, "[12]", is_cut=True)

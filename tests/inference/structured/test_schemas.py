@@ -157,7 +157,7 @@ def test_a_recursive_pydantic_model():
     assert allows(form, text)
     assert read(form, text)
     for mistake in [("2024", "2023"), (": 9", ": 10"), ('"cat"', '"dog"'), ("null", "1"), ("place", "born")]:
-        assert not read(form, text.replace(*mistake))
+        assert allows(form, text.replace(*mistake)) == (mistake == (": 9", ": 10"))
         assert not read(form, text.replace(*mistake))
 
 

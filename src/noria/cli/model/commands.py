@@ -110,9 +110,9 @@ def _install(
     text: str, store: ModelStore, name: str | None, node: str | None, progress: Progress
 ) -> InstalledModel:
     try:
-        found = store.find(text)
+        found: InstalledModel | None = store.find(text)
     except UnknownModel:
-        found = None
+        found = store.owner(program) if (program := parse_id(text)) else None
     if found and is_intact(found):
         return found if name is None else store.rename(found, name, progress)
     if built_in := BUILT_IN.get(text.lower()):

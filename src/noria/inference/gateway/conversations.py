@@ -10,29 +10,30 @@ from noria.inference.engine.formats import pack_numbers
 from noria.primitives.types import Address
 
 CONVERSATIONS_MAX: Final = 1_024
+SUCCESSORS_MAX: Final = 4
+"""Users edit and regenerate turns. Without a limit, a short prompt could draw all work to one miner."""
 TAIL_TOKENS: Final = 4
 """The end of a prompt that the next turn need not repeat, such as Qwen 3's empty thought."""
 
 
 class Conversations:
-    """The miners of the latest prompts. A prompt draws only one successor, so no miner attracts all work."""
+    """The miners of the latest prompts."""
 
     def __init__(self) -> None:
-        self._miners: dict[tuple[int, bytes], Address] = {}
+        self._miners: dict[tuple[int, bytes], list[Address]] = {}
 
     def remember(self, prompt: Sequence[int], miner: Address) -> None:
         """Record who has answered a prompt."""
         if beginning := pack_numbers(prompt[:-TAIL_TOKENS]):
-            self._miners[len(beginning), hashlib.sha256(beginning).digest()] = miner
+            self._miners[len(beginning), hashlib.sha256(beginning).digest()] = [miner] * SUCCESSORS_MAX
         if len(self._miners) > CONVERSATIONS_MAX:
             del self._miners[next(iter(self._miners))]
 
     def take(self, prompt: Sequence[int]) -> Address | None:
-        """Return and forget the miner of the longest prompt that this one extends."""
+        """Return the miner of the longest prompt that this one extends, and count the successor."""
         data, running, done, longest = pack_numbers(prompt[:-TAIL_TOKENS]), hashlib.sha256(), 0, None
         for size in sorted({size for size, _ in self._miners if size < len(data)}):
             running.update(data[done:size])
             done = size
-            if (key := (size, running.digest())) in self._miners:
-                longest = key
-        return self._miners.pop(longest) if longest else None
+            longest = self._miners.get((size, running.digest())) or longest
+        return longest.pop() if longest else None

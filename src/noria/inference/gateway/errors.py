@@ -41,8 +41,8 @@ class OutdatedMiners(ApiError):
         super().__init__(
             400,
             "outdated_miners",
-            "the hired miners are too old for tool calls, JSON, penalties, `top_k` or so many tokens: "
-            "leave these out, or start the gateway again with newer miners (--miner)",
+            "the gateway's job cannot run tool calls, JSON, penalties, `top_k` or so many tokens: "
+            "leave these out, or see the gateway's log for the cause, such as old miners",
         )
 
 

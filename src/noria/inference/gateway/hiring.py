@@ -63,7 +63,7 @@ async def open_model_job(
     miners, named
         The most miners to draw, or else the miners to hire.
     guided
-        Run the guided program, unless that gives fewer miners or a higher royalty. See ``job.is_guided``.
+        Run the guided program, unless that gives fewer miners or a program has a royalty.
     notify
         Receives lines for the user.
 
@@ -88,10 +88,10 @@ async def open_model_job(
         stack.callback(server.close)
         serve_locally(transport, server)
         royalty = await connected.royalty(program)
-        # Without the fork `wages`, anyone can publish the guided id and collect a royalty from all its jobs.
-        if guided and await connected.royalty(guided_id) > royalty:
+        # Without the fork `wages`, each program has its own developer, and anyone can publish the guided id.
+        if guided and (royalty or await connected.royalty(guided_id)):
             guided = False
-            notify(f"{_UNGUIDED}: someone has put a royalty on it. The fork `wages` makes royalties optional")
+            notify(f"{_UNGUIDED}: a royalty applies. The fork `wages` makes royalties optional")
         floor = await connected.floor_price()
         if max_price is None:
             max_price = PRICE_FACTOR * floor

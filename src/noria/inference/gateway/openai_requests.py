@@ -192,6 +192,7 @@ def _chat_prompts(body: _Body, model: LanguageModel) -> tuple[list[list[int]], A
     schema, instruction = read_format(body.response_format)
     asked = body.chat_template_kwargs.enable_thinking if body.chat_template_kwargs else None
     thinking = (body.reasoning_effort not in (None, "none") if asked is None else asked) and model.can_think
+    thinking |= model.always_thinks
     prompts = [model.chat_prompt(messages, tools, instruction=instruction, thinking=thinking)]
     if not tools and schema is None and not thinking:
         return prompts, None

@@ -70,7 +70,8 @@ class Reader:
                 last = Delta(self._held, calls=calls)
             else:
                 last = Delta(reasoning=self._held) if self._step == self._in_thought else Delta(self._held)
-            if self._must_call and not last.calls:
+            # A cut between two calls would lose the later ones.
+            if (is_cut and self._parallel) if last.calls else self._must_call:
                 raise ValueError
             if self._schema and not last.calls:
                 self._held = (self._content + last.content).lstrip(BLANKS)

@@ -29,6 +29,8 @@ LOGGER: Final = logging.getLogger("noria.workers")
 
 QUEUE_UNITS: Final = 10_000
 QUEUE_BYTES: Final = 512 << 20
+PREFERENCE_SECONDS: Final = 1.0
+"""The longest that a unit waits for the idle worker that has its prompt."""
 ATTEMPTS: Final = 2
 STAGES_BY_INTEREST: Final = ("compiling", "instrumenting", "loading", "waiting")
 
@@ -219,14 +221,21 @@ class PoolState:
 
     def next_unit(self, worker: _WorkerThread) -> UnitFuture[Any] | None:
         """Wait for the next unit. Return None once the pool is closing and the queue is empty."""
+        overdue = None
         while True:
             seconds = worker.expire_prompts()
             with self.lock:
                 if not self.heap and self.closing:
                     del self.idle[worker]
                     return None
-                if not self.heap or not self.is_for(worker, self.heap[0][-1]):
+                if not self.heap:
                     self.work.wait(seconds)
+                    continue
+                _, number, unit = self.heap[0]
+                if number != overdue and not self.is_for(worker, unit):
+                    # The preferred worker may be stuck in its last unit's callbacks.
+                    overdue = None if self.work.wait(PREFERENCE_SECONDS) else number
+                    del unit
                     continue
                 unit = heappop(self.heap)[-1]
                 del self.idle[worker]
