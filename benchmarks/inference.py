@@ -1,6 +1,6 @@
-"""SmolLM2-135M in the sandbox beside llama.cpp, on one core.
+"""SmolLM2 in the sandbox beside llama.cpp, on one core.
 
-The comparison of perplexity needs llama.cpp's `llama-perplexity` on the PATH.
+With `--large`, the first run downloads 3.4 GB.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ import argparse
 import functools
 import math
 import os
-import shutil
 import statistics
 import sys
 import tempfile
@@ -19,8 +18,10 @@ from pathlib import Path
 from pydoc_data.topics import topics
 from typing import Final
 
-from benchmarks.first_token import first_token_seconds
-from benchmarks.inference_peer import LlamaCpp, llama_perplexity
+import numpy as np
+
+from benchmarks.first_token import first_token_seconds, tenth_turn
+from benchmarks.inference_peer import LlamaCpp
 from benchmarks.peers import PeerMissing
 from benchmarks.report import publish
 from benchmarks.targets import Row, target_table, verdict
@@ -36,22 +37,23 @@ from tests.gguf_copy import write_gguf
 
 TEXT: Final = " ".join(" ".join(topics[name] for name in ("execmodel", "objects")).split())
 CHUNK_TOKENS: Final = 512
-PARTS: Final = ("speed", "perplexity", "check", "network")
+PARTS: Final = ("speed", "perplexity", "check", "network", "conversation")
+LARGE_PARTS: Final = ("speed", "perplexity", "conversation")
 
 
 class Benchmark:
     """Each of `PARTS` is a method that returns rows."""
 
-    def __init__(self, scratch: Path, *, quick: bool) -> None:
+    def __init__(self, scratch: Path, name: str, *, quick: bool) -> None:
         self.scratch, self.quick = scratch, quick
-        self.installed = resolve_model("smollm2", ModelStore())
-        self.original = download(BUILT_IN["smollm2"])
+        self.installed = resolve_model(name, ModelStore())
+        self.original = download(BUILT_IN[name])
         self.model = LanguageModel.open(self.installed)
         self.program = _core.Sandbox(scratch / "cache").load(
             self.installed.module(), blobs=self.installed.folder
         )
         self.tokens = self.model.tokeniser.encode(TEXT)
-        self.gguf = functools.cache(lambda kind: write_gguf(self.original, scratch / f"{kind}.gguf", kind))
+        self.gguf = functools.cache(lambda: write_gguf(self.original, scratch / "model.gguf", "Q8_0"))
         self.notes: list[str] = []
 
     def answer(self, prompt_tokens: int, new_tokens: int) -> tuple[Answer, list[float], int]:
@@ -68,26 +70,18 @@ class Benchmark:
 
     def speed(self) -> list[Row]:
         prompt, new = 200, 33
-        peers = {kind: LlamaCpp(self.gguf(kind)) for kind in ("Q8_0", "Q4_1")}
-        rates: dict[str, list[tuple[float, float]]] = {name: [] for name in ("Noria", *peers)}
-        for _ in range(1 if self.quick else 3):
+        peers = [LlamaCpp(self.gguf(), flash_attn=is_on) for is_on in (False, True)]
+        rounds = []
+        self.answer(1, 1)
+        for _ in range(1 if self.quick else 5):
             _, moments, _ = self.answer(prompt, new)
-            rates["Noria"].append((prompt / moments[0], (new - 1) / (moments[-1] - moments[0])))
-            for kind, peer in peers.items():
-                rates[kind].append(peer.rates(self.tokens[:prompt], new))
-        self.notes.append(
-            f"Noria's kernel is `{_core.model_kernels()[-1]}`; llama.cpp is {peers['Q8_0'].build}."
-        )
+            rates = prompt / moments[0], (new - 1) / (moments[-1] - moments[0])
+            rounds.append([rates, *(peer.rates(self.tokens[:prompt], new) for peer in peers)])
+        self.notes.append(f"Noria's kernel is `{_core.model_kernels()[-1]}`; llama.cpp is {peers[0].build}.")
         rows = []
-        for index, (name, target) in enumerate(
-            [("prompt tokens per second", 1.2), ("new tokens per second", 0.8)]
-        ):
-            for kind in peers:
-                ours, theirs = (
-                    statistics.median(run[index] for run in rates[side]) for side in ("Noria", kind)
-                )
-                cells = f"{ours:.0f}", f"llama.cpp, {kind}", f"{theirs:.0f}", f"{ours / theirs:.2f} ×"
-                rows.append(Row(name, *cells, f"≥ {target} ×", ours >= target * theirs))
+        for name, (ours, *others) in zip(("prompt", "new"), np.median(rounds, axis=0).T, strict=True):
+            cells = f"{ours:.1f}", "llama.cpp, Q8_0", f"{max(others):.1f}", f"{ours / max(others):.2f} ×"
+            rows.append(Row(f"{name} tokens per second", *cells, "≥ 1.3 ×", ours >= 1.3 * max(others)))
         return rows
 
     def perplexity(self) -> list[Row]:
@@ -99,16 +93,11 @@ class Benchmark:
                 statistics.fmean(x for chunk in chunks for x in losses(chunk)[CHUNK_TOKENS // 2 :])
             )
 
-        ours = measure(functools.partial(_core.model_losses, self.installed.model_path.read_bytes()))
-        baselines = [("float32", measure(read_source(self.original).float_losses), 1.01)]
-        if shutil.which("llama-perplexity"):
-            text = self.scratch / "text"
-            text.write_text(TEXT, "utf-8")
-            baselines.append(
-                ("llama.cpp, Q8_0", llama_perplexity(self.gguf("Q8_0"), text, count, CHUNK_TOKENS), 1.02)
-            )
-        else:
-            self.notes.append("llama.cpp's perplexity is missing: `llama-perplexity` is not on the PATH.")
+        ours = measure(functools.partial(_core.model_losses, self.installed.model_path))
+        baselines = [
+            ("float32", measure(read_source(self.original).float_losses), 1.01),
+            ("llama.cpp, Q8_0", measure(LlamaCpp(self.gguf(), logits_all=True).losses), 1.02),
+        ]
         rows = []
         for name, theirs, target in baselines:
             cells = f"{ours:.2f}", name, f"{theirs:.2f}", f"{ours / theirs:.3f} ×"
@@ -138,27 +127,45 @@ class Benchmark:
         cells = f"{remote:.0f} ms", "a local worker", f"{local:.0f} ms", f"{remote - local:+.0f} ms"
         return [Row("first token through the network", *cells, "≤ +50 ms", remote - local <= 50)]
 
+    def conversation(self) -> list[Row]:
+        reused, fresh, tokens = tenth_turn(self.installed, 1 if self.quick else 3)
+        cells = (
+            f"{reused:.2f} s",
+            "a local worker without a cache",
+            f"{fresh:.2f} s",
+            f"{fresh / reused:.1f} ×",
+        )
+        return [
+            Row(f"first token of the tenth turn, after {tokens} tokens", *cells, "≥ 3 ×", fresh >= 3 * reused)
+        ]
+
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer rounds and less text")
+    parser.add_argument("--large", action="store_true", help="1.7 billion weights instead of 135 million")
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
     choice.add_argument("--only", choices=PARTS, nargs="+")
     options = parser.parse_args()
+    name, parts = ("smollm2-1.7b", LARGE_PARTS) if options.large else ("smollm2", PARTS)
     cores = os.sched_getaffinity(0)
     rows: list[Row] = []
     with tempfile.TemporaryDirectory() as scratch:
-        benchmark = Benchmark(Path(scratch), quick=options.quick)
-        for part in options.only or PARTS:
+        benchmark = Benchmark(Path(scratch), name, quick=options.quick)
+        for part in options.only or parts:
             print(part, file=sys.stderr)
-            os.sched_setaffinity(0, cores if part == "network" else {max(cores)})
+            os.sched_setaffinity(0, cores if part in ("network", "conversation") else {max(cores)})
             try:
                 rows += getattr(benchmark, part)()
             except PeerMissing as error:
                 raise SystemExit(str(error)) from None
-    table = target_table("SmolLM2-135M-Instruct", rows)
-    publish("inference", [table], [" ".join(benchmark.notes), verdict(rows)], record=options.record)
+    tables = [target_table(BUILT_IN[name].repository.partition("/")[2], rows)]
+    notes = [" ".join(benchmark.notes), verdict(rows)]
+    if options.large:
+        publish("inference-large", tables, notes, record=options.record)
+    else:
+        publish("inference", tables, notes, record=options.record)
 
 
 if __name__ == "__main__":

@@ -1,48 +1,48 @@
 """llama.cpp as the baseline for inference.
 
-Speed comes from the `xllamacpp` bindings, which are built with AVX2. Packaged programs may lack it, as
-conda-forge's do. The bindings return no logits for a prompt, so perplexity comes from `llama-perplexity`.
+`llama-cpp-python` is published only as source, so pip compiles llama.cpp for this processor.
+Packaged builds may lack its newest instructions.
 """
 
 from __future__ import annotations
 
 import re
-import subprocess
+import time
 from pathlib import Path
+
+import numpy as np
 
 from benchmarks.peers import PeerMissing
 
 
 class LlamaCpp:
-    """A GGUF file in llama.cpp's server, with one thread."""
+    """A GGUF file in llama.cpp, with one thread."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, **options: bool) -> None:
         try:
-            import xllamacpp
+            import llama_cpp
         except ImportError:
-            raise PeerMissing("xllamacpp is not installed; `make bench` installs it") from None
-        settings = xllamacpp.CommonParams()
-        settings.model.path = str(path)
-        settings.hostnames, settings.offline, settings.ui = ["127.0.0.1"], True, False
-        settings.n_ctx, settings.n_parallel, settings.cache_ram_mib, settings.verbosity = 512, 1, 0, 1
-        settings.cpuparams.n_threads = settings.cpuparams_batch.n_threads = 1
-        features = ", ".join(re.findall(r"(AVX\w*|NEON) = 1", xllamacpp.get_system_info()))
-        self.build = f"xllamacpp {xllamacpp.__version__} ({features})"
-        self._server = xllamacpp.Server(settings)
+            raise PeerMissing("llama-cpp-python is not installed; `make bench` builds it") from None
+        self._model = llama_cpp.Llama(
+            str(path), n_ctx=512, n_threads=1, n_threads_batch=1, verbose=False, **options
+        )
+        features = re.findall(r"(\w+) = 1", llama_cpp.llama_print_system_info().decode())
+        self.build = f"llama-cpp-python {llama_cpp.__version__} ({', '.join(features)})"
+        self._model.eval([0])
 
     def rates(self, prompt: list[int], new_tokens: int) -> tuple[float, float]:
-        """Return prompt tokens and new tokens per second, by llama.cpp's own clock."""
-        request = {"prompt": prompt, "max_tokens": new_tokens, "ignore_eos": True, "cache_prompt": False}
-        timings = self._server.handle_completions(request)["timings"]
-        assert (timings["prompt_n"], timings["predicted_n"]) == (len(prompt), new_tokens), timings
-        return 1000 * len(prompt) / timings["prompt_ms"], 1000 * (new_tokens - 1) / timings["predicted_ms"]
+        """Return prompt tokens and new tokens per second. The times omit sampling."""
+        self._model.reset()
+        begin = time.perf_counter()
+        self._model.eval(prompt)
+        first = time.perf_counter()
+        for token in prompt[1:new_tokens]:
+            self._model.eval([token])
+        return len(prompt) / (first - begin), (new_tokens - 1) / (time.perf_counter() - first)
 
-
-def llama_perplexity(model: Path, text: Path, chunks: int, chunk_tokens: int) -> float:
-    """Return the perplexity of the second halves of the text's first chunks."""
-    command = ["llama-perplexity", "-m", model, "-f", text, "-t", 1, "--no-warmup", "--no-escape"]
-    command += ["--chunks", chunks, "-c", chunk_tokens, "-b", chunk_tokens]
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=600, check=False)
-    if not (found := re.search(r"PPL = ([\d.]+)", done.stdout + done.stderr)):
-        raise PeerMissing(f"llama-perplexity failed: {done.stderr[-300:]!r}")
-    return float(found[1])
+    def losses(self, tokens: list[int]) -> list[float]:
+        """Return the loss for each token after the first. This needs the option `logits_all`."""
+        self._model.reset()
+        self._model.eval(tokens)
+        rows = zip(self._model.scores, tokens[1:], strict=False)
+        return [float(np.logaddexp.reduce(logits, dtype=float) - logits[token]) for logits, token in rows]
