@@ -61,7 +61,7 @@ async def test_old_miners_get_only_what_they_can_run(serve, honest):
         assert reply.choices[0].message.content == answer_of(honest, model, max_tokens=5).text
     served.jobs[0].fuel_max = 10**12
     for options in ({"presence_penalty": 1}, TOOLS | {"tool_choice": "required"}):
-        with pytest.raises(openai.BadRequestError, match="too old"):
+        with pytest.raises(openai.BadRequestError, match="old miners"):
             await served.ask(**options)
     assert (len(served.pools[0].inputs), served.banned) == (2, [])
 
@@ -71,7 +71,7 @@ async def test_old_miners_neither_continue_nor_check_a_guided_answer(serve, hone
     stream = await served.stream(presence_penalty=1)
     served.jobs[0].is_guided = False
     await served.world.miners[0].stop()
-    with pytest.raises(openai.APIError, match="too old"):
+    with pytest.raises(openai.APIError, match="old miners"):
         await read(stream)
     assert (served.pools[1].inputs, served.banned, served.completions[0].is_checked) == ([], [], True)
 
