@@ -57,6 +57,7 @@ def test_there_are_contracts() -> None:
     assert "Consensus" in [source.stem for source in SOURCES]
 
 
+@pytest.mark.timeout(900)  # It compiles every contract, beside three other tests on two cores.
 def test_artifacts_match_their_sources_wherever_they_are_compiled(copy: Path) -> None:
     shutil.rmtree(copy / "src")
     assert build(copy).returncode == 0

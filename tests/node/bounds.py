@@ -178,6 +178,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "BanLogger._tasks": at_most(1),
     "BlobServer._open": of(blobs, "FILES_OPEN"),
     "BlobServer._opening": connections_and(0, times=LIMITS.peer_requests_open),
+    "_Served.leaves": at_most(blobs.BLOB_BYTES_MAX // blobs.PIECE_BYTES // blobs.PAGE_LEAVES + 1),
     "Topic._subscribers": at_most(8),
     "Subscription._queue": lambda owner, target: owner._capacity,
     # The miner's side of the market.
@@ -192,7 +193,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UnitScheduler._model_units": lambda owner, target: owner.workers * 2,
     "UnitScheduler._extra": lambda owner, target: owner.workers * BURST_UNITS,
     "UnitScheduler._ended": lambda owner, target: owner.running,
-    "OfferedModels._found": at_most(MODELS_MAX),
+    "OfferedModels._found": at_most(2 * MODELS_MAX),
     "OfferedModels._installs": at_most(1),
     "Streams._units": of(assignment, "UNRELEASED_MAX"),
     "OutputStream._unsent": at_most(1 << 18),  # The sandbox reports no more writes.

@@ -42,7 +42,7 @@ def test_mistakes_are_named_before_any_money_moves(capsys, tmp_path, monkeypatch
             (["--budget", "0 NOR"], "--budget is 0"),
             (["--host", "0.0.0.0"], "set NORIA_API_KEY"),
             (["--cors-origin", "*"], "set NORIA_API_KEY"),
-            (["--cors-origin", "null"], "is no origin"),
+            (["--cors-origin", "null"], "is not an origin"),
             (["--miner", "me"], "--miner"),
             (["--receipts", __file__], "choose another folder"),
             (["--port", taken.getsockname()[1]], "the port is taken"),

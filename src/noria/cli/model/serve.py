@@ -107,5 +107,5 @@ def serve_model(
 def _origin(text: str) -> str:
     # This excludes "null", which any page can send.
     if not re.fullmatch(r"\*|[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+/?", text.lower()):
-        raise BadArgument(f"--cors-origin {text!r} is no origin: write it like http://localhost:3000")
+        raise BadArgument(f"--cors-origin {text!r} is not an origin: write it like http://localhost:3000")
     return text.lower().removesuffix("/")
