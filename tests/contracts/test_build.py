@@ -17,7 +17,8 @@ from vyper.exceptions import SyntaxException
 from noria.execution.system_contracts import artifact
 from tests.contracts.compiler import compiled
 
-pytestmark = pytest.mark.long
+# With an empty cache, the first test compiles every contract, which takes minutes on a busy machine.
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 SOURCES = sorted((REPOSITORY / "contracts").glob("*.vy"))
@@ -57,7 +58,6 @@ def test_there_are_contracts() -> None:
     assert "Consensus" in [source.stem for source in SOURCES]
 
 
-@pytest.mark.timeout(900)  # It compiles every contract, beside three other tests on two cores.
 def test_artifacts_match_their_sources_wherever_they_are_compiled(copy: Path) -> None:
     shutil.rmtree(copy / "src")
     assert build(copy).returncode == 0
