@@ -103,7 +103,7 @@ def _message(field: MessageField) -> Message:
 
 
 def demands_call(choice: ToolChoice) -> bool:
-    """Return whether text is no valid answer."""
+    """Return whether the model must call a tool."""
     return choice not in (None, "none", "auto")
 
 

@@ -73,7 +73,7 @@ class Schema:
                 if not any(finds(pattern, key) for pattern in parent.get("patternProperties", ())):
                     yield from validator.descend(item[key], schema)
 
-        # The library's own versions can take unbounded time, or find that 0.07 is no multiple of 0.01.
+        # The library's own versions can take unbounded time, or reject 0.07 as a multiple of 0.01.
         rules = Draft202012Validator.VALIDATORS | {
             "patternProperties": matching,
             "additionalProperties": additional,
