@@ -1,0 +1,65 @@
+"""What an executor prepares in a worker before its calls: environment variables and an initializer."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from noria.primitives.errors import InvalidOption
+
+ENV_BYTES_MAX: Final = 32 << 10
+ENV_COUNT_MAX: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class CallSetup:
+    """The validated options ``env``, ``initializer`` and ``initargs``.
+
+    Attributes
+    ----------
+    env
+        The names and values of the variables, sorted by name.
+    """
+
+    env: tuple[tuple[str, str], ...] = ()
+    initializer: Callable[..., object] | None = None
+    initargs: tuple[object, ...] = ()
+
+
+NO_SETUP: Final = CallSetup()
+
+
+def call_setup(
+    env: Mapping[str, str] | None, initializer: Callable[..., object] | None, initargs: Iterable[object]
+) -> CallSetup:
+    """Validate an executor's options, or raise `InvalidOption` or `TypeError`."""
+    if initializer is not None and not callable(initializer):
+        raise TypeError(f"initializer must be a function, not {initializer!r:.40}")
+    if isinstance(initargs, str | bytes) or not isinstance(initargs, Iterable):
+        raise TypeError(f"initargs must be a tuple, such as (value,), not {initargs!r:.40}")
+    arguments = tuple(initargs)
+    if arguments and initializer is None:
+        raise InvalidOption("initargs", "needs an initializer: add one, or remove initargs")
+    return CallSetup(() if env is None else _variables(env), initializer, arguments)
+
+
+def _variables(env: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    # No message shows a value, because it may be a secret.
+    if env is os.environ:
+        raise InvalidOption("env", "would show all your variables to miners: name those that calls need")
+    if not isinstance(env, Mapping):
+        raise TypeError(f'env must be a dictionary, such as {{"MODE": "fast"}}, not a {type(env).__name__}')
+    for name, value in env.items():
+        if not isinstance(name, str) or not name or "=" in name or not name.isprintable():
+            raise InvalidOption("env", "needs names that are printable text without '=': correct the name")
+        if not isinstance(value, str):
+            raise TypeError(f"env[{name!r}] must be text, not {type(value).__name__}: use str()")
+        if "\0" in value or value != value.encode(errors="replace").decode():
+            raise InvalidOption("env", f"has a NUL or invalid Unicode in {name}: pass it as an argument")
+    size = sum(len(name.encode()) + len(value.encode()) for name, value in env.items())
+    if len(env) > ENV_COUNT_MAX or size > ENV_BYTES_MAX:
+        limit = f"{ENV_COUNT_MAX} variables and {ENV_BYTES_MAX >> 10} KiB"
+        raise InvalidOption("env", f"has at most {limit}: pass large values as arguments or files")
+    return tuple(sorted((str(name), str(value)) for name, value in env.items()))
