@@ -1,7 +1,7 @@
 """What other people's programs use of Noria: names in Python, commands, JSON-RPC methods, settings.
 
-``python -m tests.compatibility.surface`` writes it as JSON. ``surface.json`` is that of release 0.1.0, and
-``surface-2.json`` that of 0.2.0. Programs written for either must go on working.
+``python -m tests.compatibility.surface`` writes it as JSON. ``surface.json`` is that of release 0.1.0,
+``surface-2.json`` that of 0.2.0, and so on. Programs written for any of them must go on working.
 """
 
 from __future__ import annotations
@@ -15,12 +15,13 @@ from typing import Any, Final
 
 import typer.main
 
+import noria
 from noria.cli.main import app
 from noria.node.config import NodeConfig
 from noria.rpc.methods import registry_for
 
 DOCUMENTED: Final = {
-    "noria": "ChildChain EnclaveRule Executor LocalExecutor NoEnclave ProgramExecutor Source",
+    "noria": " ".join(noria.__all__),
     "noria.attestation.quotes": "verify_quote",
     "noria.attestation.simulator": "SimulatedMachine",
     "noria.cli.endpoint": "Endpoint",

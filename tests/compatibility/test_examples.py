@@ -1,4 +1,4 @@
-"""The examples of release 0.2.0 still find each name and attribute that they use (``examples-2.txt``)."""
+"""The examples of each release still find the names and attributes that they use (``examples-*.txt``)."""
 
 import inspect
 from pathlib import Path
@@ -7,7 +7,8 @@ import pytest
 
 from noria.client.wallet import Wallet
 
-USED = [line.split() for line in Path(__file__).with_name("examples-2.txt").read_text().splitlines()[1:]]
+RECORDS = Path(__file__).parent.glob("examples-*.txt")
+USED = sorted({line for record in RECORDS for line in record.read_text().splitlines()[1:]})
 
 
 def has(owner: object, attribute: str) -> bool:
@@ -19,9 +20,9 @@ def has(owner: object, attribute: str) -> bool:
     )
 
 
-@pytest.mark.parametrize("row", USED, ids=lambda row: ".".join(row[:2]))
-def test_a_name_of_the_released_examples_resolves(row: list[str]) -> None:
-    module, name, *attributes = row
+@pytest.mark.parametrize("row", USED, ids=lambda row: ".".join(row.split()[:2]))
+def test_a_name_of_the_released_examples_resolves(row: str) -> None:
+    module, name, *attributes = row.split()
     names: dict[str, object] = {}
     exec(f"from {module} import {name}", names)
     assert [attribute for attribute in attributes if not has(names[name], attribute)] == []

@@ -1,4 +1,4 @@
-"""Every module of release 0.2.0 (``modules-2.txt``) imports under its path of that time."""
+"""Every module of a release (``modules-*.txt``) imports under its path of that time."""
 
 import pickle
 import subprocess
@@ -10,7 +10,8 @@ import pytest
 
 from noria.old_paths import MOVED, new_path
 
-RELEASED = Path(__file__).with_name("modules-2.txt").read_text().split()
+RECORDS = Path(__file__).parent.glob("modules-*.txt")
+RELEASED = sorted({name for record in RECORDS for name in record.read_text().split()})
 SPLIT = [old for old, new in MOVED.items() if len(new) > 1 or new[0].startswith(f"{old}.")]
 
 

@@ -4,11 +4,14 @@ import hashlib
 
 import pytest
 
+from noria.client import remote, runtime_choice
 from noria.client.calls import CALL_EACH
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.task_batches import RUN_TASK
-from noria.work.capture import libraries, recipes
+from noria.work import file_setup, objects, patch_code, streams
+from noria.work.capture import class_recipes, graph, libraries, pickled, recipes
 from noria.work.functions import capture
+from noria.work.results_text import results_text
 
 
 @pytest.mark.parametrize(
@@ -20,7 +23,29 @@ from noria.work.functions import capture
         (recipes._MAKE_ALIAS, "e8552f6ddd03e614"),
         (recipes._FILL_ALIAS, "addd0274aaf85220"),
         (libraries.RESTORE_ARRAY, "cdd68c2aaeb49e2c"),
+        (class_recipes.MAKE_ENUMERATION, "d52abb84c168d64d"),
+        (class_recipes.ANNOTATE_MEMBERS, "f43ace8711c33f14"),
+        (graph.EXTEND, "934f540d57aaea06"),
+        (graph.KEEP_ATTRIBUTES, "204f24d14515024b"),
+        (graph.KEEP_STATE, "5f438dd41a629e20"),
+        (pickled.RESTORE, "877f2b4801dda9bf"),
+        (remote.USE, "de7ba95cb5cc21f3"),
+        (runtime_choice.MOUNT, "8e328748bdc67cd4"),
     ],
 )
 def test_a_helper_keeps_its_bytes_wherever_its_source_moves(helper, digest):
     assert hashlib.sha256(capture(helper).part).hexdigest()[:16] == digest
+
+
+@pytest.mark.parametrize(
+    ("read", "digest"),
+    [
+        (file_setup._sources, "63005b019d0b45bc"),
+        (objects._sources, "e2bc6873458d63a9"),
+        (streams._source, "87e4110f0e35b477"),
+        (results_text, "e967b8470e957202"),
+        (patch_code.packed_modules, "94db4c249df95e67"),
+    ],
+)
+def test_code_that_is_sent_as_data_keeps_its_bytes(read, digest):
+    assert hashlib.sha256(repr(read()).encode()).hexdigest()[:16] == digest

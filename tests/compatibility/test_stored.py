@@ -21,7 +21,7 @@ from tests.compatibility.stored import FORMATS, NETWORK, USER
 from tests.node.served import served
 
 HERE = Path(__file__).parent
-RELEASES = {"0.1.0": "stored", "0.2.0": "stored-2"}
+RELEASES = {"0.1.0": "stored", "0.2.0": "stored-2", "0.3.0": "stored-3"}
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -83,6 +83,13 @@ def test_the_output_of_a_call_is_its_result(found: dict[str, Any], name: str) ->
         assert caught.value.args == ("not this", FACTOR)
     else:
         assert decode_result(output, classes) == function(*positional, **named)
+
+
+@pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize("name", CALLS)
+def test_a_call_keeps_its_unit_id(stored: Path, name: str) -> None:
+    function, positional, named = CALLS[name]
+    assert capture(function).call(positional, named).archive == (stored / "calls" / name).read_bytes()
 
 
 @pytest.mark.parametrize("release", ["0.1.0"], indirect=True)

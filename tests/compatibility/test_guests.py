@@ -1,0 +1,28 @@
+"""The programs of a release keep their ids, because chains, models, feeds and receipts name them."""
+
+import hashlib
+from importlib import resources
+
+import pytest
+
+from noria.work.runtimes.catalogue import pinned
+
+FILES = {
+    "inference/engine/guest/guest.wasm": "75b54ba65d044efb",
+    "inference/engine/guest/guided.wasm": "3f11acfcd44989bb",
+    "node/programs/pinned/pathtracer.wasm": "e4d773b50c057a2d",
+    "node/programs/pinned/scene.bin": "953a6aead3cb6296",
+    "oracle/extract.z": "c699d4bb796c9562",
+}
+"""The start of each file's SHA-256. Add the new files after a release."""
+RUNTIMES = {"python": "62be76632cc4217b", "python-science": "71ae1b60fbb4f205"}
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_a_released_guest_never_changes(name):
+    assert hashlib.sha256((resources.files("noria") / name).read_bytes()).hexdigest()[:16] == FILES[name]
+
+
+@pytest.mark.parametrize("name", RUNTIMES)
+def test_a_released_runtime_keeps_its_program_id(name):
+    assert pinned(name).program_id.hex()[:16] == RUNTIMES[name]

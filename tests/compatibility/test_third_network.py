@@ -1,0 +1,159 @@
+"""A network of release 0.3.0 with two jobs, a child chain, a data set and an application."""
+
+import asyncio
+import dataclasses
+import json
+import shutil
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from noria.childchain.replica.chain import Replica
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.wallet import open_wallet
+from noria.datasets.client.buyer import Buyer
+from noria.datasets.client.purchases import Purchases
+from noria.datasets.hub.views import read_set
+from noria.datasets.listing import read_listing
+from noria.datasets.owner.private_folder import PrivateFolder
+from noria.hosting.client.backups import Backup
+from noria.hosting.host.content import Content
+from noria.hosting.host.events import Record
+from noria.hosting.host.store import AppStore
+from noria.hosting.http_messages import HttpRequest, parse_response
+from noria.hosting.hub.calls import app_id
+from noria.hosting.hub.views import read_app
+from noria.hosting.machine import Write, step
+from noria.hosting.messages import decode
+from noria.hosting.runner import Runner
+from noria.node.config import load_config
+from noria.node.devnet.layout import load_network
+from tests.cli.command import noria
+from tests.client.runtime import python_runtime
+from tests.compatibility import stored as reading
+from tests.node.served import served
+
+pytestmark = pytest.mark.slow
+
+ANSWER = {"patients": 1453, "percent": 20.7}
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory):
+    """The folders, under the names that `tests.compatibility.stored` gives them."""
+    python_runtime()
+    folder = tmp_path_factory.mktemp("third")
+    with tarfile.open(Path(__file__).with_name("state-3.tar.xz")) as archive:
+        archive.extractall(folder, filter="tar")
+    (folder / reading.NETWORK).symlink_to(folder / "noria-network")
+    (folder / reading.USER).symlink_to(folder / "home" / ".local" / "share" / "noria")
+    (folder / reading.USER / "receipts").symlink_to(folder / "receipts")
+    return folder
+
+
+@pytest.fixture
+async def access(stored, tmp_path):
+    """The chain, as a copy of the first node serves it."""
+    network = load_network(shutil.copytree(stored / reading.NETWORK, tmp_path / "network"))
+    config, _ = load_config(network.config(network.nodes[0]), {}, {})
+    alone = {"listen": ("/ip4/127.0.0.1/tcp/0",), "bootstrap": (), "install_models": False}
+    config = dataclasses.replace(config, **alone, hosting=False, gateway=None)
+    async with served(config) as (_, url), RpcAccess(url) as access:
+        yield access
+
+
+@pytest.fixture
+def backup(stored):
+    return Backup.load(
+        stored / "notes.tar", open_wallet(stored / reading.USER / "wallet", create=False).address
+    )
+
+
+@pytest.mark.long
+def test_the_whole_chain_is_executed_again(stored):
+    blocks, state = reading.blocks(stored), reading.state(stored)
+    height, _, state_root, _ = blocks["blocks"][-1]
+    assert [height, state_root] == [state["head"][0], state["head"][2]]
+    assert height >= 141
+
+
+def test_jobs_and_receipts_fit_the_chain(stored):
+    jobs = {str(number) for _, number, *_ in reading.jobs(stored)["jobs"]}
+    assert jobs == set(reading.state(stored)["jobs"]) == {"1", "2"}
+    assert len(reading.receipts(stored)) == 3
+
+
+def test_a_node_opens_its_keys_journals_and_work(stored):
+    assert len(reading.keys(stored)["accounts"]) == 4
+    for read in (reading.signing_journal, reading.miner_journal, reading.blobs, reading.credited_work):
+        assert read(stored)
+
+
+def test_a_map_goes_on_with_the_results_of_the_job(stored):
+    results = stored / "results.jsonl"
+    before = results.read_bytes()
+    done = noria("run", stored / "script.py", "--map", stored / "inputs.jsonl", "--output", results)
+    assert "3 done before" in done.stderr
+    assert results.read_bytes() == before
+
+
+async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp_path):
+    [child] = (stored / reading.USER / "children").glob("*/1")
+    heads = set()
+    for folder in (child / "operator", child / "user", tmp_path / "new"):
+        async with await Replica.open(access, 1, folder) as replica:
+            await replica.sync()
+            assert replica.fault is None
+            assert replica.safe.number > 0
+            heads.add(replica.safe.hash)
+    assert len(heads) == 1
+
+
+async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(stored, access, monkeypatch):
+    [path] = (stored / reading.USER / "datasets").glob("*/cardio")
+    folder = PrivateFolder.open(path)
+    listing = read_listing(stored / "private-data" / "cardio.dataset")
+    assert folder.listing() == listing
+    assert listing.check(access.genesis_root, await read_set(access, folder.set)).requests == 1
+    assert [entry.path for entry in folder.source().folder.entries] == ["patients.csv"]
+    with closing(folder.database()) as database:
+        assert len(database.approvals()) == 1
+        [entry] = database.entries("answered")
+        assert json.loads(database.stored(entry.outcome).result) == ANSWER
+
+    monkeypatch.setenv("XDG_DATA_HOME", str(stored / "home" / ".local" / "share"))
+    researcher = await asyncio.to_thread(open_wallet, stored / "researcher", create=False)
+    purchases = Purchases(access.genesis_root, researcher.address)
+    [question] = purchases.paths()
+    outcome = await Buyer(access, researcher.key, print).look(purchases.load(question))
+    assert json.loads(outcome.text) == ANSWER
+
+
+async def test_the_backup_fits_the_application_on_the_chain(access, backup):
+    app = await read_app(access, app_id("notes"))
+    assert backup.certificate.is_confirmed
+    assert backup.certificate.head.lease == app.lease
+    assert set(backup.certificate.head.members) == set(app.hosts)
+
+
+@pytest.mark.long
+async def test_a_host_runs_the_stored_application_with_its_user(stored, backup):
+    form = [(b"host", b"notes.localhost"), (b"content-type", b"application/x-www-form-urlencoded")]
+    runner = Runner(1)
+    [path] = reading.node_folder(stored).path.glob("apps/*.sqlite")
+    with closing(AppStore(path)) as store:
+        head = decode(store.record("member"), Record).confirmed.head
+        assert head.roots.version == backup.version.id
+        position = Content(store, list, None).position(head.roots)
+
+        async def log_in(password):
+            request = HttpRequest("notes", "POST", b"/login", form, b"name=ada&password=" + password)
+            done = await step(runner, position, Write(head.time, bytes(16), request.encode()), store)
+            return parse_response(done.response, "POST").status
+
+        try:
+            assert [await log_in(b"secret"), await log_in(b"wrong")] == [303, 403]
+        finally:
+            await runner.close()
