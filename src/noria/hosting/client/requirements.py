@@ -7,19 +7,20 @@ import os
 import re
 import sys
 import sysconfig
-import tomllib
 import warnings
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from importlib import metadata
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
+from packaging.requirements import Requirement
+
 from noria.hosting.adapter.stand_ins import STUBS
+from noria.hosting.client.declared import declared
 from noria.hosting.version import CannotHost
-from noria.primitives.text import as_utf8
-from noria.work.capture.packages import normalised, package_files
+from noria.work.capture.packages import package_files
+from noria.work.distributions import applies, declared_by, normalised, parse_all, required
 
 LIBRARY: Final = ("socketserver", "wsgiref")
 """The parts of Python's library that frameworks need and the runtime lacks."""
@@ -76,19 +77,29 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
     installed = {normalised(each.name or ""): each for each in reversed([*metadata.distributions(path=path)])}
     tops = {name: _top_levels(each) for name, each in installed.items()}
     local = {name.partition("/")[0].removesuffix(".py") for name in own if name.endswith(".py")}
-    waiting, needed = list(filter(None, _declared(folder))), dict[str, str]()
-    missing = [name for name in waiting if name[0].isalnum() and normalised(name) not in (*installed, *STUBS)]
+    listed = declared(folder)
+    provided = {*map(normalised, STUBS), "noria"}
+    missing = {
+        requirement.name
+        for requirement in listed.requirements
+        if normalised(requirement.name) not in (*installed, *provided) and applies(requirement, (), [{}])
+    }
+    imported: list[str] = []
+    needed: dict[str, str] = {}
     for file in (file for file in own if file.endswith(".py") and not TESTS.search(file)):
         for top, is_optional in imports(own[file]):
             owners = [name for name in tops if top in tops[name] and top not in local]
-            waiting += owners
+            imported += owners
             needed |= dict.fromkeys(() if is_optional else owners, file)
-    files, sent, left_out = _read(_files(LIBRARY, [sysconfig.get_path("stdlib")])), [], []
-    while waiting:
-        if (name := normalised(waiting.pop())) in (*STUBS, "noria") or not (
-            each := installed.pop(name, None)
-        ):
-            continue
+    files = _read(_files(LIBRARY, [sysconfig.get_path("stdlib")]))
+    sent: set[str] = set()
+    left_out: set[str] = set()
+
+    def visit(requirement: Requirement) -> list[Requirement]:
+        name = normalised(requirement.name)
+        if name in provided or name not in installed:
+            return []
+        each = installed[name]
         is_new = name in NEWEST and [*map(int, re.findall(r"\d+", each.version)[:2])] > NEWEST[name]
         if is_new and needed.keys() & NEWEST:
             raise CannotHost(FASTAPI)
@@ -98,34 +109,26 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
             reason = f"{each.name} is a compiled package, which hosts cannot run"
             if name in needed:
                 raise CannotHost(f"{reason}; replace it with a pure Python one in {needed[name]}")
-            files |= {
-                f"{top}.py": f"raise ModuleNotFoundError({reason!r}, name={top!r})".encode()
-                for top in tops[name]
-            }
-            left_out.append(each.name)
-            continue
+            for top in tops[name]:
+                files[f"{top}.py"] = f"raise ModuleNotFoundError({reason!r}, name={top!r})".encode()
+            left_out.add(each.name)
+            return []
         text = f"Metadata-Version: 2.1\nName: {each.name}\nVersion: {each.version}\n"
-        files |= _read(found) | {f"{name}-{each.version}.dist-info/METADATA": text.encode()}
-        sent.append(f"{each.name} {each.version}")
-        waiting += COMPANIONS.get(name, ())
-        waiting += [_name(line) for line in each.requires or () if not re.search(r";.*\bextra\b", line)]
-    lines = {"packages": sent, "left out, because they are compiled": left_out, "not installed": missing}
+        files.update(_read(found))
+        files[f"{name.replace('-', '_')}-{each.version}.dist-info/METADATA"] = text.encode()
+        sent.add(f"{each.name} {each.version}")
+        return parse_all(COMPANIONS.get(name, ())) + declared_by(each)
+
+    required([*listed.requirements, *parse_all(imported)], visit)
+    lines = {
+        "packages": sent,
+        "left out, because they are compiled": left_out,
+        "not installed": missing,
+        "lines that name no package and no readable file": set(listed.unread),
+    }
     return files, [
         f"{label}: {', '.join(sorted(names, key=str.lower))}" for label, names in lines.items() if names
     ]
-
-
-def _declared(folder: Path) -> Iterator[str]:
-    with suppress(OSError):
-        text = as_utf8((folder / "requirements.txt").read_bytes()).decode(errors="replace")
-        yield from map(_name, text.splitlines())
-    with suppress(OSError, ValueError, KeyError, TypeError):
-        project = tomllib.loads((folder / "pyproject.toml").read_text("utf-8-sig"))["project"]
-        yield from map(_name, project["dependencies"])
-
-
-def _name(requirement: str) -> str:
-    return re.split(r"[^\w.-]", requirement.strip())[0]
 
 
 def _top_levels(distribution: metadata.Distribution) -> set[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import os
-import re
 import sys
 import warnings
 import zipfile
@@ -16,7 +15,10 @@ from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from packaging.requirements import Requirement
+
 from noria.work.capture.archive import MAX_FUNCTION_BYTES
+from noria.work.distributions import declared_by, normalised, parse, parse_all, required
 from noria.work.functions import SCIENCE, CannotTravel, GuestModules, ImportNotSent
 
 BUNDLE_BYTES_MAX: Final = MAX_FUNCTION_BYTES - (1 << 20)
@@ -36,7 +38,8 @@ class Bundle:
 def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
     """Pack packages, given by import or distribution name, with the requirements that `guest` lacks.
 
-    The bundle is for python-science if it needs one of that runtime's compiled packages.
+    A distribution may have extras, as in ``beta[fast]``. The bundle is for python-science if it needs one
+    of that runtime's compiled packages.
 
     Raises
     ------
@@ -44,11 +47,13 @@ def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
         If a named package is not installed or not pure Python, or if the bundle is too large.
     """
     index = _Index()
+    names = list(names)
     named = {package for name in names for package in index.resolve(name)}
-    found = index.with_requirements(named, guest)
+    with_extras = [requirement for requirement in parse_all(names) if requirement.extras]
+    found = index.with_requirements(named, guest, with_extras)
     if any(name in SCIENCE.packages and _is_compiled(files) for name, files in found.items()):
         guest = SCIENCE
-        found = index.with_requirements(named, guest)
+        found = index.with_requirements(named, guest, with_extras)
     sent = {name: files for name, files in found.items() if not _is_compiled(files)}
     left_out = found.keys() - sent.keys() - guest.packages
     if refused := left_out & named:
@@ -91,41 +96,46 @@ class _Index:
             raise CannotTravel(f"package {name}", "it is part of Python or Noria", "leave it out", "")
         if name.isidentifier() and _files_of(name):
             return {name}
-        if found := self._packages.get(normalised(name)):
+        if found := self._packages.get(normalised(name.partition("[")[0] if parse(name) else name)):
             return found
         raise CannotTravel(
             f"package {name!r:.80}", "it is not installed", "install it, and give its top-level name", ""
         )
 
-    def with_requirements(self, named: set[str], guest: GuestModules) -> dict[str, dict[str, Path]]:
+    def with_requirements(
+        self, named: set[str], guest: GuestModules, with_extras: Iterable[Requirement] = ()
+    ) -> dict[str, dict[str, Path]]:
         """Return the files of these packages and of their installed requirements, by package."""
-        found: dict[str, dict[str, Path]] = {}
-        waiting = list(named)
-        while waiting:
-            if (name := waiting.pop()) in found or not (files := _files_of(name)):
-                continue
-            found[name] = files
-            for owner in () if _is_compiled(files) else self._owners.get(name, ()):
-                for line in (owner, *(metadata.requires(owner) or ())):
-                    packages = self._packages.get(normalised(re.split(r"[^\w.-]", line)[0]), set())
-                    if not re.search(r";.*\bextra\b", line) and packages.isdisjoint(guest.packages):
-                        waiting += packages
+        found = {name: files for name in named if (files := _files_of(name))}
+
+        def owners(packages: set[str]) -> list[Requirement]:
+            pure = [name for name in packages & found.keys() if not _is_compiled(found[name])]
+            return parse_all(owner for name in pure for owner in self._owners.get(name, ()))
+
+        def visit(requirement: Requirement) -> list[Requirement]:
+            packages = self._packages.get(normalised(requirement.name), set())
+            if packages.isdisjoint(guest.packages):
+                found.update({name: files for name in packages - found.keys() if (files := _files_of(name))})
+            if packages and not owners(packages):
+                return []
+            try:
+                return owners(packages) + declared_by(metadata.distribution(requirement.name))
+            except metadata.PackageNotFoundError:
+                return []
+
+        required([*owners(named), *with_extras], visit)
         return found
 
     def contents(self, name: str, files: dict[str, Path]) -> Iterator[tuple[str, bytes]]:
         """Yield a package's files, and the metadata from which it may read its own version."""
         for owner in sorted(self._owners.get(name, ())):
-            text = f"Metadata-Version: 2.1\nName: {owner}\nVersion: {metadata.version(owner)}\n"
-            yield f"{owner}.dist-info/METADATA", text.encode()
+            stem = owner.replace("-", "_")
+            text = f"Metadata-Version: 2.1\nName: {stem}\nVersion: {metadata.version(owner)}\n"
+            yield f"{stem}.dist-info/METADATA", text.encode()
         for entry, path in sorted(files.items()):
             if path.stat().st_size > FILE_BYTES_MAX:
                 raise _too_large(entry)
             yield entry, path.read_bytes()
-
-
-def normalised(distribution: str) -> str:
-    """Return the spelling under which names of distributions compare equal."""
-    return re.sub(r"[-_.]+", "_", distribution).lower()
 
 
 def _files_of(name: str) -> dict[str, Path]:
