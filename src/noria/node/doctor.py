@@ -211,7 +211,7 @@ def check_processor() -> CheckResult:
 
 def check_jail() -> CheckResult:
     """Check that a jail for native calls starts. A node needs one only with ``--native``."""
-    from noria.native.jail.process import has_scopes
+    from noria.native.jail.process import TRIAL_LIMITS, enforced_limits, has_scopes
     from noria.native.machine import JailUnavailable, Machine, MachineSettings
 
     with tempfile.TemporaryDirectory(prefix="noria-doctor-") as folder:
@@ -219,6 +219,14 @@ def check_jail() -> CheckResult:
             Machine(MachineSettings(Path(folder), 1, GIB, GIB), None).close()
         except JailUnavailable as error:
             return CheckResult("jail", "warn", error.problem, f"for native calls, {error.remedy}")
+    if has_scopes() and (ignored := [name for name in TRIAL_LIMITS if name not in enforced_limits()]):
+        return CheckResult(
+            "jail",
+            "ok",
+            f"bubblewrap works; systemd's scopes show no limit on {' or '.join(ignored)}, so only the miner "
+            "enforces that for native calls",
+            "optional: boot with cgroup v2, and give user@.service `Delegate=cpu memory pids`",
+        )
     keeper = "systemd and the miner enforce" if has_scopes() else "without systemd, only the miner enforces"
     return CheckResult("jail", "ok", f"bubblewrap works; {keeper} the limits of native calls")
 

@@ -28,12 +28,24 @@ START_SECONDS: Final = 60
 DEATH_SECONDS: Final = 30
 THREADS_MAX: Final = 512 + 16 * (os.cpu_count() or 1)
 """The limit for a call's processes and threads. Many libraries start a thread for each core that exists."""
-INSTALL: Final = "install bubblewrap 0.8 or later, for example with `sudo apt install bubblewrap`"
+INSTALL: Final = (
+    "install bubblewrap 0.8 or later, for example with `sudo apt install bubblewrap`. Ubuntu 22.04 and "
+    "RHEL 9 have an older one: there, run `conda create -p /opt/bubblewrap -c conda-forge bubblewrap`, and "
+    "link /opt/bubblewrap/bin/bwrap into /usr/local/bin"
+)
 ALLOW_NAMESPACES: Final = (
     "allow unprivileged user namespaces. On Ubuntu 24.04, install `apparmor-profiles` and run `sudo "
-    "apparmor_parser -r /usr/share/apparmor/extra-profiles/bwrap-userns-restrict`; elsewhere, check the "
-    "sysctls `user.max_user_namespaces` and `kernel.unprivileged_userns_clone`, or the container's options"
+    "apparmor_parser -r /usr/share/apparmor/extra-profiles/bwrap-userns-restrict` (on a desktop, that "
+    "profile can keep Flatpak programs from saving files); elsewhere, check the sysctls "
+    "`user.max_user_namespaces` and `kernel.unprivileged_userns_clone`, or the container's options"
 )
+SYSTEMD: Final = Path("/run/systemd/system")
+TRIAL_LIMITS: Final = {"memory": "memory.max:67108864", "cores": "cpu.max:100000 ", "processes": "pids.max:8"}
+"""What the trial scope's files say if the kernel enforces each limit."""
+READ_LIMITS: Final = (
+    "cd /sys/fs/cgroup`sed -n s/^0:://p /proc/self/cgroup` && grep -H . memory.max cpu.max pids.max; true"
+)
+"""It has no dollar sign, which systemd would expand."""
 
 
 class JailUnavailable(MachineFailure):
@@ -74,13 +86,28 @@ def _scope(*limits: str) -> list[str]:
 
 
 @cache
-def has_scopes() -> bool:
-    """Return whether systemd gives this user scopes, in which the kernel enforces limits."""
+def _try_scope() -> str | None:
+    """Return the limits that a process reads in a trial scope, or None if systemd gives this user none."""
     with suppress(OSError, subprocess.TimeoutExpired):
-        if Path("/run/systemd/system").is_dir():
-            command = [*_scope("MemoryMax=64M", "MemorySwapMax=0", "TasksMax=8", "CPUQuota=100%"), "true"]
-            return subprocess.run(command, capture_output=True, timeout=10).returncode == 0
-    return False
+        if SYSTEMD.is_dir():
+            scope = _scope("MemoryMax=64M", "MemorySwapMax=0", "TasksMax=8", "CPUQuota=100%")
+            trial = subprocess.run([*scope, "sh", "-c", READ_LIMITS], capture_output=True, timeout=10)
+            return None if trial.returncode else trial.stdout.decode(errors="replace")
+    return None
+
+
+def has_scopes() -> bool:
+    """Return whether systemd gives this user scopes. They may ignore limits: see `enforced_limits`."""
+    return _try_scope() is not None
+
+
+def enforced_limits() -> list[str]:
+    """Return those of memory, cores and processes that the kernel is seen to limit in a scope.
+
+    systemd accepts a limit even if it has not delegated its controller, or runs on cgroup v1.
+    """
+    lines = (_try_scope() or "").splitlines()
+    return [name for name, start in TRIAL_LIMITS.items() if any(line.startswith(start) for line in lines)]
 
 
 class Jail:
