@@ -19,6 +19,7 @@ import msgspec
 from msgspec import Meta
 
 from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, NATIVE_PROGRAM, Message
+from noria.work.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
 
 PROGRAM: Final = NATIVE_PROGRAM
@@ -30,11 +31,24 @@ OUTPUT_BYTES_MAX: Final = 4 + STDOUT_BYTES_MAX + MANIFEST_BYTES_MAX
 HEADER_BYTES_MAX: Final = 128 << 10
 CORES_MAX: Final = 1024
 MEMORY_BYTES_MIN: Final = 64 << 20
+PLATFORMS: Final = tuple(
+    {"os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": machine}
+    for machine in ("x86_64", "aarch64")
+)
+"""The markers of the machines on which a call may run."""
+UNREADABLE: Final = "invalid native call"
+"""Begins a miner's refusal of a header that has a field or a form that its release does not know."""
+SENT: Final = "@source"
+"""Follows the name of a package that the call brings itself, so that the miner does not install it."""
+JAILS_VARIABLES: Final = frozenset({"HOME", "PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONPLATLIBDIR"})
+"""These lead to the jail's programs, packages and caches, so no call may set them."""
 
 Requirement: TypeAlias = Annotated[
-    str, Meta(max_length=200, pattern=r"\A[a-z0-9]+(-[a-z0-9]+)*==[0-9][0-9A-Za-z.!]*\Z")
+    str,
+    Meta(max_length=200, pattern=rf"\A[a-z0-9]+(-[a-z0-9]+)*(==[0-9][0-9A-Za-z.!]*(\.\*)?|{SENT})\Z"),
 ]
-"""A normalised name and an exact version, which pip cannot take for an option, a path or a URL."""
+"""A normalised name with a version or `SENT`. pip cannot take it for an option, a path or a URL."""
+VariableName: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00=]+\Z")]
 Argument: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00]*\Z")]
 
 
@@ -57,6 +71,8 @@ class Call(Message, frozen=True, omit_defaults=True):
         The version of Python, such as ``3.12``, and the packages of a Python call.
     is_resumable
         Whether the call outlives its job, because a later job may order the same unit.
+    env
+        The names and values of environment variables, sorted by name. Miners of 0.3.0 refuse any.
     """
 
     cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
@@ -67,6 +83,7 @@ class Call(Message, frozen=True, omit_defaults=True):
     python: Annotated[str, Meta(pattern=r"\A(3\.[0-9]{1,2}t?)?\Z")] = ""
     packages: Annotated[tuple[Requirement, ...], Meta(max_length=1024)] = ()
     is_resumable: bool = False
+    env: Annotated[tuple[tuple[VariableName, Argument], ...], Meta(max_length=ENV_COUNT_MAX)] = ()
 
     @property
     def fuel_limit(self) -> int:
@@ -97,10 +114,22 @@ def split_input(data: bytes) -> tuple[Call, memoryview]:
     try:
         call = _CALLS.decode(data[4 : 4 + length])
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidCall(f"invalid native call: {error}"[:300]) from None
+        raise InvalidCall(f"{UNREADABLE}: {error}"[:300]) from None
     if bool(call.command) == bool(call.python) or (call.command and call.packages):
         raise InvalidCall("a native call runs either a command or a Python function")
     if call.fuel_limit > NATIVE_FUEL_MAX:
         hours = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND // 3600
         raise InvalidCall(f"a call reserves at most {hours:,} core hours: lower its cores or its time limit")
+    check_env(call.env)
     return call, memoryview(data)[4 + length :]
+
+
+def check_env(env: tuple[tuple[str, str], ...]) -> None:
+    """Raise `InvalidCall` unless a jail takes these variables. No message shows a value."""
+    names = [name for name, _ in env]
+    if names != sorted(set(names)):
+        raise InvalidCall("the variables of a native call are sorted by name, and no name repeats")
+    if refused := JAILS_VARIABLES.intersection(names):
+        raise InvalidCall(f"the jail sets {min(refused)} itself: remove it from env, or set it in the call")
+    if sum(len(name.encode()) + len(value.encode()) for name, value in env) > ENV_BYTES_MAX:
+        raise InvalidCall(f"env has at most {ENV_BYTES_MAX >> 10} KiB: pass large values as files")

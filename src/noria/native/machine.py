@@ -24,6 +24,7 @@ from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folde
 from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.native.jail.view import View
 from noria.native.jail.watch import Storage, Watch, out_of_memory
+from noria.native.programs import add_programs
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
@@ -193,7 +194,7 @@ class Machine:
         run = Run()
         length = 4 + int.from_bytes(payload[:4], "little")
         kit, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
-        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, kit
+        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, call.env, kit
         with self._lock:
             if self._is_closed:
                 run.settle(MachineFailure("the machine has stopped running native calls"))
@@ -295,14 +296,27 @@ class Machine:
         if (python := self._view.pythons.get(call.python)) is None:
             raise MachineFailure(f"this machine has no Python {call.python}: add one with --native-python")
         if self._packages is None:
-            known = {*site.getsitepackages(), site.getusersitepackages()}
-            return [Path(p) for p in sys.path if (p in known or p.endswith("-packages")) and Path(p).is_dir()]
+            return self._own_packages(python.program)
         if not call.packages:
             return []
         use = self._packages.use(python.program, call.packages, run.stopping, partial(setattr, run, "note"))
         folder = stack.enter_context(use)
         run.note = ""
         return [folder.absolute()]
+
+    def _own_packages(self, python: Path) -> list[Path]:
+        """Return the folders of this process's packages, and one with its virtual environment's programs."""
+        known = {*site.getsitepackages(), site.getusersitepackages()}
+        folders = [Path(p) for p in sys.path if (p in known or p.endswith("-packages")) and Path(p).is_dir()]
+        if sys.prefix == sys.base_prefix:
+            return folders
+        programs = self._folder / "programs"
+        with self._lock:
+            if not programs.exists():
+                programs.mkdir()
+                programs.chmod(0o755)
+                add_programs(Path(sys.prefix, "bin"), programs / "bin", python)
+        return [*folders, programs]
 
     def _run(self, lane: _Lane, jail: Jail, watch: Watch, order: _Order) -> tuple[Ended, bool]:
         """Return a call's result, and whether its jail can run another."""

@@ -7,24 +7,29 @@ environment is a tree of hard links to such folders. No installed code runs here
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import ExitStack, contextmanager, suppress
-from importlib.metadata import distributions
+from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from typing import Final
 
+from packaging.requirements import Requirement
+
 from noria._core import MachineFailure
-from noria.native.metadata import LINE, Dependency, dependencies
+from noria.native.calls import PLATFORMS, SENT
+from noria.native.interpreter import Interpreter, describe
+from noria.native.programs import add_programs
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.hashes import blake3
-from noria.work.runtimes.download import pip_command
+from noria.work.distributions import applies, declared_by, normalised, parse, required
 
 SECONDS_MAX: Final = 3600
 """For all packages of one call."""
@@ -36,6 +41,12 @@ PIP_OPTIONS: Final = (
     # pip would build a dependency that a wheel names by its URL, and so run its code.
     *("--no-deps", "--disable-pip-version-check"),
 )
+VERSIONS: Final = re.compile(r"[\w.,*+!<>=~]*", re.ASCII)
+"""What may follow a name without making a path or a URL of it."""
+
+
+class NoWheel(MachineFailure):
+    """pip has failed to install a requirement."""
 
 
 class Packages:
@@ -79,11 +90,12 @@ class Packages:
 
         with ExitStack() as held:
             try:
-                wheels = self._gather(python, requirements, held, check, on_note)
-                tree = self._hold(self._trees / _key(*map(str, wheels)), held)
+                interpreter = describe(python)
+                wheels, sites = self._gather(interpreter, requirements, held, check, on_note)
+                tree = self._hold(self._trees / _key(*map(str, wheels), *sites), held)
                 with self._lock:
                     if not tree.exists():
-                        _link(wheels, tree)
+                        _link(wheels, sites, python, tree)
             except (OSError, ValueError) as error:
                 raise MachineFailure(f"the packages cannot be installed: {error}") from error
             on_note("")
@@ -91,40 +103,52 @@ class Packages:
 
     def _gather(
         self,
-        python: Path,
-        requirements: Sequence[str],
+        python: Interpreter,
+        lines: Sequence[str],
         held: ExitStack,
         check: Callable[[], None],
         on_note: Callable[[str], None],
-    ) -> list[Path]:
-        """Install and hold the requirements and their dependencies. The first version of a name wins."""
-        waiting = deque(
-            Dependency(one.partition("=")[0], frozenset(), frozenset(), one) for one in requirements
-        )
-        wheels: dict[str, Path] = {}
-        seen: set[tuple[str, frozenset[str]]] = set()
-        while waiting:
-            check()
-            name, extras, _, line = waiting.popleft()
-            if name not in wheels:
-                if len(wheels) >= PACKAGES_MAX or not LINE.fullmatch(line):
-                    raise MachineFailure(f"this machine does not install {line!r:.100}")
-                wheel = self._hold(self._wheels / _key(str(python.resolve()), line), held)
+    ) -> tuple[list[Path], list[str]]:
+        """Install and hold the requirements and their dependencies. The first version of a name wins.
+
+        Return the wheels, and the interpreter's own folders that have what pip cannot install.
+        """
+        wheels: list[Path] = []
+        sites: set[str] = set()
+        declared: dict[str, list[Requirement]] = {
+            line.removesuffix(SENT): [] for line in lines if line.endswith(SENT)
+        }
+
+        def provide(requirement: Requirement) -> list[Distribution]:
+            name = normalised(requirement.name)
+            line = f"{name}{requirement.specifier}"
+            if len(declared) >= PACKAGES_MAX:
+                raise MachineFailure(f"this machine installs at most {PACKAGES_MAX:,} packages for a call")
+            wheel = self._hold(self._wheels / _key(str(python.program.resolve()), line), held)
+            try:
                 if not wheel.exists():
-                    on_note(f"installing {line.partition(';')[0]} (package {len(wheels) + 1})")
+                    on_note(f"installing {line} (package {len(wheels) + 1})")
                     self._install(python, line, wheel, check)
-                os.utime(wheel)
-                # The folder is empty if the requirement is for another platform.
-                if not any(wheel.iterdir()):
-                    continue
-                wheels[name] = wheel
-            if (name, extras) not in seen:
-                seen.add((name, extras))
-                for found in distributions(path=[str(wheels[name])]):
-                    waiting += [
-                        one for one in dependencies(found) if not one.only_for or one.only_for & extras
-                    ]
-        return list(wheels.values())
+            except NoWheel:
+                if site := python.site_with(requirement):
+                    sites.add(site)
+                elif not _is_for_another_processor(name, declared.values(), python):
+                    raise
+                return []
+            os.utime(wheel)
+            wheels.append(wheel)
+            return list(distributions(path=[str(wheel)]))
+
+        def visit(requirement: Requirement) -> list[Requirement]:
+            check()
+            name = normalised(requirement.name)
+            if name not in declared:
+                found = [each for one in provide(requirement) for each in declared_by(one)]
+                declared[name] = list(filter(_is_from_index, found))
+            return declared[name]
+
+        required([_root(line) for line in lines if not line.endswith(SENT)], visit, [python.platform])
+        return wheels, sorted(sites)
 
     def _hold(self, folder: Path, held: ExitStack) -> Path:
         def count(step: int) -> None:
@@ -135,7 +159,7 @@ class Packages:
         held.callback(count, -1)
         return folder
 
-    def _install(self, python: Path, line: str, wheel: Path, check: Callable[[], None]) -> None:
+    def _install(self, python: Interpreter, line: str, wheel: Path, check: Callable[[], None]) -> None:
         """Make the folder `wheel` at once or not at all, unless another call does so first."""
         while not self._installing.acquire(timeout=POLL_SECONDS):
             check()
@@ -152,14 +176,10 @@ class Packages:
             shutil.rmtree(self._staging, ignore_errors=True)
             self._installing.release()
 
-    def _pip(self, python: Path, line: str, target: Path, check: Callable[[], None]) -> None:
-        if (pip := pip_command()) is None:
-            raise MachineFailure("this machine has no pip: its owner must install one")
-        if python.resolve() != Path(pip[0]).resolve():
-            pip = [*pip, "--python", str(python)]
+    def _pip(self, python: Interpreter, line: str, target: Path, check: Callable[[], None]) -> None:
         with (self._staging / "log").open("w+", errors="replace") as log:
             process = subprocess.Popen(
-                [*pip, "install", *PIP_OPTIONS, "--target", str(target), line],
+                [*python.pip(), "install", *PIP_OPTIONS, "--target", str(target), line],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -180,8 +200,8 @@ class Packages:
                     process.wait()
             if process.returncode:
                 log.seek(0)
-                last = "\n".join(one.rstrip()[:200] for one in deque(log, 4))
-                raise MachineFailure(f"pip cannot install {line} as a wheel:\n{last}")
+                last = "\n".join(one.rstrip()[:140] for one in deque(log, 2))
+                raise NoWheel(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
 
     def _make_room(self, size: int, line: str) -> None:
         """Remove the wheels that have been unused for longest, until `size` more bytes fit."""
@@ -199,6 +219,32 @@ class Packages:
                     shutil.rmtree(folder.rename(self._staging / "old"))
 
 
+def _root(line: str) -> Requirement:
+    if (requirement := parse(line)) is None or not _is_from_index(requirement):
+        raise MachineFailure(f"this machine does not install {line!r:.100}")
+    return requirement
+
+
+def _is_from_index(requirement: Requirement) -> bool:
+    return not requirement.url and bool(VERSIONS.fullmatch(str(requirement.specifier)))
+
+
+def _is_for_another_processor(name: str, declared: Iterable[list[Requirement]], python: Interpreter) -> bool:
+    """Whether the wheels so far need a package on other miners, but not here. A client pins for all."""
+    named = [each for lines in declared for each in lines if normalised(each.name) == name]
+    others = [{**python.platform, **platform} for platform in PLATFORMS]
+    is_needed_here = any(applies(each, (), [python.platform]) for each in named)
+    return not is_needed_here and any(applies(each, (), others) for each in named)
+
+
+def _remedy(line: str) -> str:
+    name = re.split("[<>=!~]", line)[0]
+    return (
+        f'If it is plain Python, use packages=["{name}{SENT}"]. Otherwise name another build, '
+        "or the owner gives --native-python an environment that has it."
+    )
+
+
 def _key(*words: str) -> str:
     return blake3("\0".join(words).encode()).hex()[:32]
 
@@ -213,13 +259,17 @@ def _sync(root: Path, check: Callable[[], None]) -> None:
         sync_folder(Path(folder))
 
 
-def _link(wheels: Sequence[Path], tree: Path) -> None:
-    """Join the wheels' files in a new folder that the jail's user can read."""
+def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path) -> None:
+    """Join the wheels' files in a new folder that the jail's user can read. `sites` follow it on the path."""
     new = tree.with_name("new")
     shutil.rmtree(new, ignore_errors=True)
     new.mkdir()
     new.chmod(0o755)
+    if sites:
+        (new / "noria-sites.pth").write_text("\n".join(sites))
+        (new / "noria-sites.pth").chmod(0o644)
     for wheel in wheels:
+        add_programs(wheel / "bin", new / "bin", python)
         for folder, _, files in os.walk(wheel):
             (place := new / os.path.relpath(folder, wheel)).mkdir(exist_ok=True)
             place.chmod(0o755)

@@ -34,7 +34,7 @@ from noria.market.requester.job_config import JobTerms
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
-from noria.native.calls import Call
+from noria.native.calls import UNREADABLE, Call
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
@@ -493,5 +493,9 @@ class NativeAssignment(DirectedAssignment):
 
 
 def _failure(reason: str, message: str) -> str:
+    # This client has checked the header, and an older miner has no other sign for what it does not know.
+    if message.startswith(UNREADABLE):
+        what = "takes no env=" if "`env`" in message else "cannot read the call's list of packages"
+        return f"runs an older release, which {what}: its owner must upgrade Noria"
     lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
     return "could not run it: " + "\n    ".join(lines)

@@ -51,7 +51,7 @@ from noria.native.client.future import NativeFuture
 from noria.native.client.limits import limits_of, refuse_options
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
-from noria.native.client.requirements import named
+from noria.native.client.requirements import Packages, Requirements
 from noria.native.client.thread import NativeJobThread
 from noria.native.kit.calls import call_apart, call_seeded
 from noria.primitives.errors import InvalidOption
@@ -211,11 +211,10 @@ class NativeExecutor(futures.Executor):
         if type(trusts) is not bool:
             raise TypeError(f"trust_results must be True or False, not {trusts!r:.40}")
         self._trusts = trusts
-        self._packages = packages if isinstance(packages, str) else tuple(packages)
-        named(self._packages)
+        self._packages = Packages(packages)
         self._limits, self._streams = limits, RandomStreams(seed)
         self._files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
-        self._pins: dict[Hashable, dict[str, str]] = {}
+        self._requirements: dict[Hashable, Requirements] = {}
         # The header takes one part.
         self._shared = SharedParts(BUFFERS_MAX - 1)
 
@@ -402,11 +401,11 @@ class NativeExecutor(futures.Executor):
         **how: bool,
     ) -> NativeFuture[Any]:
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
-        pins = self._pins[kind] = self._pins.get(kind, {}) | {
-            pin.partition("=")[0]: pin for pin in sent.packages
-        }
-        packages = () if isinstance(self._job, LocalJob) else tuple(sorted(pins.values()))
-        call = self._header(python=sent.python, packages=packages)
+        needed = self._requirements.get(kind, sent.requirements) | sent.requirements
+        self._requirements[kind] = needed
+        call = self._header(python=sent.python)
+        if not isinstance(self._job, LocalJob):
+            call = needed.put_into(call)
         future = NativeFuture(name, sent.decode, call, files, self._files.output, may_split=may_split)
         return self._queue(future, call, self._shared.split(sent.pieces), files, kind, label, **how)
 

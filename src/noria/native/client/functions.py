@@ -16,7 +16,7 @@ from noria.native.calls import HEADER_BYTES_MAX
 from noria.native.client.imports import Needs, needs_of, warn_of_gaps
 from noria.native.client.kit import packed_kit
 from noria.native.client.pickling import Parcel
-from noria.native.client.requirements import named
+from noria.native.client.requirements import Packages, Requirements
 from noria.native.client.results import decode_output
 from noria.native.kit.calls import call_apart, call_seeded
 from noria.work.capture.archive import ArchiveTooLarge
@@ -33,11 +33,16 @@ class NativeCall:
     """One call, or a chunk of calls."""
 
     python: str
-    packages: tuple[str, ...]
+    requirements: Requirements
     pieces: tuple[bytes, ...]
     """The payload: the kit, the user's modules, the function and the arguments. Calls share three."""
     decode: Callable[[bytes], Any]
     """Returns the value in a unit's stdout, or raises its exception. It holds none of the pieces."""
+
+    @property
+    def packages(self) -> tuple[str, ...]:
+        """The header's list of packages."""
+        return self.requirements.packages
 
 
 class _Packed(NamedTuple):
@@ -72,7 +77,7 @@ class NativeFunction:
     def __init__(
         self,
         fn: Callable[..., Any],
-        packages: Sequence[str] = (),
+        packages: Packages | Sequence[str] = (),
         *,
         trusts: bool = False,
         streams: RandomStreams | None = None,
@@ -82,7 +87,8 @@ class NativeFunction:
         self.name = name_of(fn)
         self.kind = kind_of(fn)
         self._fn, self._trusts, self._streams = fn, trusts, streams
-        modules, self._pins = named(packages)
+        self._packages = packages if isinstance(packages, Packages) else Packages(packages)
+        modules = self._packages.modules
         self._found: dict[tuple[frozenset[str], frozenset[str]], tuple[Needs, bytes]] = {}
         self._function = self._pack(fn, self.name, frozenset(f"{name}.*" for name in modules))
         self._generators = generator_states(self._function.parcel.variables)
@@ -115,8 +121,8 @@ class NativeFunction:
             for call in calls[:2]:
                 states = self._generators | generator_states((*call, *named.values()))
                 self._streams.check_generators(self.name, states)
-        pins = arguments.needs.pins | self._pins
-        seeded = b"torch" if "torch" in pins and self._streams and self._streams.is_seeded else b""
+        needed = arguments.needs.requirements
+        seeded = b"torch" if needed.installs("torch") and self._streams and self._streams.is_seeded else b""
         pieces = packed_kit(), arguments.sources, function.parcel.data, arguments.parcel.data + seeded
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
             raise ArchiveTooLarge(
@@ -126,7 +132,7 @@ class NativeFunction:
         code = [*function.parcel.code.values(), *arguments.parcel.code.values()]
         imports, sourced = tuple(sorted(arguments.imports)), tuple(arguments.needs.sources)
         decode = partial(decode_output, code=code, imports=imports, sourced=sourced, trusts=self._trusts)
-        return NativeCall(PYTHON, tuple(sorted(pins.values())), pieces, decode)
+        return NativeCall(PYTHON, needed, pieces, decode)
 
     def _pack(
         self, value: object, what: str, imports: frozenset[str], base: _Packed | None = None
@@ -138,7 +144,7 @@ class NativeFunction:
             imports |= parcel.imports
             key = imports, frozenset(parcel.words | (base.parcel.words if base else set()))
             if key not in self._found:
-                needs = needs_of(*key)
+                needs = needs_of(*key, self._packages)
                 warn_of_gaps(
                     self.name, needs.words, [*parcel.lines, *(one.file for one in needs.sources.values())]
                 )

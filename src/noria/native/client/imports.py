@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.client.files.errors import FileNotSent
 from noria.client.files.lookups import LOOKUPS
-from noria.native.client.requirements import Installed, pinned, places, providers
+from noria.native.client.requirements import Origin, Packages, Requirements, places
 from noria.native.kit.modules import Source
 from noria.work.capture.origins import CannotTravel
 from noria.work.results.notices import SandboxWarning
@@ -42,11 +42,11 @@ class Needs(NamedTuple):
     """What a call needs beside its pickles."""
 
     sources: dict[str, Source]
-    pins: dict[str, str]
+    requirements: Requirements
     words: set[str]
 
 
-def needs_of(imports: Iterable[str], words: Iterable[str]) -> Needs:
+def needs_of(imports: Iterable[str], words: Iterable[str], packages: Packages) -> Needs:
     """Follow these imports. ``name.*`` means a whole package, and `words` are the names that the code reads.
 
     Raises
@@ -56,29 +56,28 @@ def needs_of(imports: Iterable[str], words: Iterable[str]) -> Needs:
     """
     waiting, used, seen = set(imports), set(words), set[str]()
     files: dict[str, tuple[Path, str]] = {}
-    roots: dict[str, list[Installed]] = {}
+    tops: set[str] = set()
     while True:
         while waiting:
             seen.add(name := waiting.pop())
             if (top := name.partition(".")[0]) in PRESENT:
                 continue
-            if top not in roots:
-                roots[top] = providers(top)
-            for module, file in () if roots[top] else _files(name):
+            tops.add(top)
+            for module, file in () if packages.origin(top) is Origin.INSTALLED else _files(name):
                 if module not in files:
                     text, more, read = _read(module, file)
                     files[module] = file, text
                     waiting |= more - seen
                     used |= read
-        pins, unpinned = pinned(one for found in roots.values() for one in found)
-        if not (waiting := {f"{name}.*" for name in unpinned} - seen):
+        requirements = packages.resolve(tops)
+        if not (waiting := {f"{name}.*" for name in requirements.source_modules} - seen):
             break
     return Needs(
         {
             name: Source(str(file), file.name == "__init__.py", text, _data(name, used))
             for name, (file, text) in sorted(files.items())
         },
-        pins,
+        requirements,
         used,
     )
 

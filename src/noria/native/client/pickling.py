@@ -22,7 +22,7 @@ import cloudpickle
 
 from noria.native.client import kit
 from noria.native.client.imports import PRESENT, scan
-from noria.native.client.requirements import providers
+from noria.native.client.requirements import Origin, Packages
 from noria.native.kit import references
 from noria.work.capture.origins import SCIENCE_RUNTIME, CannotTravel
 from noria.work.capture.pickled import Pickled
@@ -157,7 +157,7 @@ def _is_own(module: str) -> bool:
     if top == "noria":
         return module not in kit.MODULES
     file = getattr(sys.modules.get(module), "__file__", None)
-    return top not in PRESENT and str(file).endswith(".py") and not providers(top)
+    return top not in PRESENT and str(file).endswith(".py") and Packages().origin(top) is not Origin.INSTALLED
 
 
 def _is_global(value: Any) -> bool:

@@ -1,136 +1,324 @@
-"""Find the installed distributions behind a call's imports, and pin them with their dependencies."""
+"""Decide which packages miners install for a call, and which travel as source.
+
+See `docs/reference/native-packages.md`.
+"""
 
 from __future__ import annotations
 
 import re
 import sys
+import warnings
 from collections.abc import Iterable
-from functools import lru_cache
-from importlib.metadata import Distribution, distributions
-from importlib.util import find_spec
-from pathlib import Path
+from dataclasses import dataclass, replace
+from enum import IntEnum
 from typing import Final, NamedTuple
 
-from noria.native.metadata import Dependency, dependencies, normalised
-from noria.work.capture.origins import CannotTravel
+import msgspec
+from packaging.requirements import Requirement
 
-PIN: Final = re.compile(r"([A-Za-z0-9][\w.-]*)==([0-9][0-9A-Za-z.!]*)(\+[\w.]+)?", re.ASCII)
+from noria.native.calls import PLATFORMS, SENT, Call
+from noria.native.client.installed import UNRECORDED, Installed, family, installed_in, providers
+from noria.native.client.installed import Origin as Origin
+from noria.native.client.installed import places as places
+from noria.work.capture.origins import CannotTravel
+from noria.work.distributions import Platform, applies, normalised, parse, parse_all, required
+from noria.work.results.notices import SandboxWarning
+
+PIN: Final = re.compile(
+    r"(?:(?P<module>\w+) *@ *)?(?P<name>[A-Za-z0-9](?:[\w.-]*[A-Za-z0-9])?)(?P<extras>\[[\w., -]*\])?"
+    r" *== *(?P<version>[0-9][0-9A-Za-z.!]*?(?:\.\*)?)(?:\+[\w.]+)?",
+    re.ASCII,
+)
+"""``name==version``, with optional extras, and with the module that it replaces before an ``@``."""
 FOR_DEVELOPERS: Final = re.compile(r"test|dev|doc|lint|bench|typ|build|example|check|maint|^all$")
 """The extras whose packages a library does not use at run time."""
-UNDECLARED: Final = {"torch": "numpy"}
-"""A package that a library uses if it is installed, but does not name. ``tensor.numpy()`` needs it."""
+UNDECLARED: Final = {"torch": ("numpy",)}
+"""The packages that a library uses if they are installed, but does not name. ``tensor.numpy()`` needs one."""
+RESOLVED_MAX: Final = 256
 
 
-class Installed(NamedTuple):
-    """A distribution on this machine."""
+class _Rank(IntEnum):
+    """The order in a header. If two wheels have one file, the earlier wins."""
 
-    name: str
-    pin: str
-    """Empty if it did not come from an index, where its name may be a stranger's."""
-    modules: frozenset[str]
-    dependencies: tuple[Dependency, ...]
-
-
-def places(top: str) -> list[str]:
-    """Return the folders of a top-level package, or the file of a module, without importing it."""
-    try:
-        spec = find_spec(top)
-    except (ValueError, ImportError):
-        return []
-    if spec is None:
-        return []
-    return list(spec.submodule_search_locations or ([str(spec.origin)] if spec.has_location else []))
+    NAMED = 0
+    FOUND = 1
+    FOR_ONE_PROCESSOR = 2
+    """These follow the wheels whose markers tell a miner whether it can do without them."""
 
 
-def providers(top: str) -> list[Installed]:
-    """Return the distributions from an index that provide a top-level module; none for the user's own."""
-    found = []
-    for place in map(Path, places(top)):
-        # A compiled module may have registered itself under a short name.
-        for inner in [place, *place.parents[:-1]] if place.suffix == ".so" else [place]:
-            name = inner.name.partition(".")[0]
-            found += [one for one in _installed_in(str(inner.parent)) if name in one.modules]
-    return found if all(one.pin for one in found) else []
+class _Entry(NamedTuple):
+    rank: _Rank
+    line: str
+
+    @property
+    def name(self) -> str:
+        return re.split("[=@]", self.line)[0]
 
 
-def installed() -> dict[str, Installed]:
-    """Return all distributions by name."""
-    return {one.name: one for folder in reversed(sys.path) for one in _installed_in(folder or ".")}
+@dataclass(frozen=True, slots=True)
+class Requirements:
+    """The packages of a call. ``earlier | later`` serves both calls, with the later one's versions.
 
-
-def named(packages: Iterable[str]) -> tuple[set[str], dict[str, str]]:
-    """Return the modules and the pins that the option ``packages`` stands for, or raise `CannotTravel`."""
-    modules: set[str] = set()
-    pins = {}
-    for name in [packages] if isinstance(packages, str) else packages:
-        if found := PIN.fullmatch(name):
-            pins[normalised(found[1])] = f"{normalised(found[1])}=={found[2]}"
-        elif name.isidentifier() and places(name):
-            modules.add(name)
-        elif (distribution := installed().get(normalised(name))) and distribution.modules:
-            modules |= distribution.modules
-        else:
-            raise CannotTravel(
-                f"package {name!r:.80}", "it is not installed", "install it, or give name==version", ""
-            )
-    return modules, pins
-
-
-def pinned(roots: Iterable[Installed]) -> tuple[dict[str, str], set[str]]:
-    """Return the pins of distributions and their dependencies, and the modules of those that have no pin.
-
-    An optional dependency counts if this process has loaded it, because it may change a library's results.
+    Attributes
+    ----------
+    source_modules
+        The top-level modules of the dependencies that miners do not install. Each must travel whole.
     """
-    waiting = [(one, frozenset[str]()) for one in roots]
-    known = installed() if waiting else {}
-    seen: set[tuple[str, frozenset[str]]] = set()
-    pins, unpinned = {}, set[str]()
-    while waiting:
-        distribution, extras = waiting.pop()
-        if (distribution.name, extras) in seen or distribution.name == "noria":
-            continue
-        seen.add((distribution.name, extras))
-        if distribution.pin:
-            pins[distribution.name] = distribution.pin
+
+    entries: frozenset[_Entry] = frozenset()
+    source_modules: frozenset[str] = frozenset()
+
+    @property
+    def packages(self) -> tuple[str, ...]:
+        """The header's field of this name."""
+        return tuple(entry.line for entry in sorted(self.entries))
+
+    def installs(self, name: str) -> bool:
+        """Return whether miners install the distribution with this normalised name."""
+        return any(entry.line.startswith(f"{name}==") for entry in self.entries)
+
+    def put_into(self, call: Call) -> Call:
+        """Return a header with these packages."""
+        return msgspec.structs.replace(call, packages=self.packages)
+
+    def __or__(self, later: Requirements) -> Requirements:
+        if later == self:
+            return self
+        names = {entry.name for entry in later.entries}
+        kept = {one for one in self.entries if one.name not in names}
+        return Requirements(later.entries | kept, self.source_modules | later.source_modules)
+
+
+class _Resolved(NamedTuple):
+    requirements: Requirements
+    options: dict[str, bool]
+    """The modules of optional dependencies, and whether each was loaded."""
+
+
+class Packages:
+    """The option ``packages``, and the distributions of this process as the option changes them.
+
+    Attributes
+    ----------
+    modules
+        The top-level modules that the option names.
+
+    Raises
+    ------
+    CannotTravel
+        If a name is neither installed nor a pin.
+    """
+
+    def __init__(self, option: Iterable[str] = ()) -> None:
+        self._pins: dict[str, str] = {}
+        self._replacements: dict[str, str] = {}
+        self._sent: set[str] = set()
+        self._with_extras: list[Requirement] = []
+        self._origins: dict[str, tuple[object, Origin]] = {}
+        self._folders: list[tuple[Installed, ...]] = []
+        self._resolved: dict[frozenset[str], _Resolved] = {}
+        names = [option] if isinstance(option, str) else option
+        self.modules = frozenset(module for name in names for module in self._add(name))
+
+    def origin(self, top: str) -> Origin:
+        """Say how a top-level module outside Python's library reaches a jail. A missing one is `OWN`."""
+        module = sys.modules.get(top)
+        if module is not None and (known := self._origins.get(top)) and known[0] is module:
+            return known[1]
+        origins = {one.origin for one in self._providers(top)}
+        if not origins or Origin.OWN in origins:
+            origin = Origin.OWN
         else:
-            unpinned |= distribution.modules
-        if helper := known.get(UNDECLARED.get(distribution.name, "")):
-            waiting.append((helper, frozenset()))
-        for name, more, only_for, _ in distribution.dependencies:
-            if (other := known.get(name)) and (
-                not only_for
-                or only_for & extras
-                or (
-                    any(map(sys.modules.get, other.modules)) and not all(map(FOR_DEVELOPERS.search, only_for))
-                )
-            ):
-                waiting.append((other, more))
-    return pins, unpinned
+            origin = Origin.SOURCE if Origin.SOURCE in origins else Origin.INSTALLED
+        self._origins[top] = module, origin
+        return origin
 
+    def resolve(self, tops: Iterable[str]) -> Requirements:
+        """Return what a call needs that imports these top-level modules, beside what the option names."""
+        tops = self.modules.union(tops)
+        folders = _folders()
+        if folders != self._folders or len(self._resolved) >= RESOLVED_MAX:
+            self._folders = folders
+            self._resolved = {}
+        found = self._resolved.get(tops)
+        if found is None or any(_is_loaded(name) != was for name, was in found.options.items()):
+            found = self._resolved[tops] = self._resolve(tops)
+        return found.requirements
 
-def _installed_in(folder: str) -> list[Installed]:
-    try:
-        return _read_folder(folder, Path(folder).stat().st_mtime_ns)
-    except OSError:
+    # ------------------------------------------------------------ the option
+
+    def _add(self, word: str) -> frozenset[str]:
+        """Note one entry of the option, and return the modules that it names."""
+        if not isinstance(word, str):
+            raise TypeError(f'packages holds names, such as "numpy", not {word!r:.40}')
+        if pin := PIN.fullmatch(word):
+            name = normalised(pin["name"])
+            self._pins[name] = f"{name}=={pin['version']}"
+            if pin["module"]:
+                self._replacements[pin["module"]] = name
+            if pin["extras"]:
+                if name not in _by_name(_folders()):
+                    reason = "only an installed package has known extras"
+                    raise CannotTravel(f"package {word!r:.80}", reason, "install it, or name each one", "")
+                self._with_extras += parse_all([name + pin["extras"]])
+            return frozenset()
+        name = word.removesuffix(SENT).strip()
+        requirement = parse(name) if re.fullmatch(r"[\w.-]+(\[[\w., -]*\])?", name) else None
+        if name.isidentifier() and places(name):
+            modules, found = frozenset({name}), providers(name)
+        elif (
+            requirement
+            and (distribution := _by_name(_folders()).get(normalised(requirement.name)))
+            and distribution.modules
+        ):
+            modules, found = distribution.modules, [distribution]
+            self._with_extras.append(requirement)
+        else:
+            remedy = "install it, or give name==version"
+            raise CannotTravel(f"package {word!r:.80}", "it is not installed", remedy, "")
+        if word.endswith(SENT):
+            self._sent.update(one.name for one in found)
+        return modules
+
+    def _as_named(self, one: Installed) -> Installed:
+        """Return a distribution as the option changes it."""
+        if one.origin is Origin.OWN:
+            return one
+        if one.name in self._sent:
+            return replace(one, origin=Origin.SOURCE, pin="")
+        names = [one.name, *(self._replacements[top] for top in one.modules & self._replacements.keys())]
+        # A plain Python package, such as psycopg, has no other build: psycopg-binary adds to it.
+        names += [name for name in self._pins if one.is_compiled and family(name) == family(one.name)]
+        pin = next((self._pins[name] for name in names if name in self._pins), None)
+        if pin is None:
+            return one
+        # Another version or build has its own requirements.
+        is_other = pin != one.pin
+        return replace(
+            one, origin=Origin.INSTALLED, pin=pin, has_label=one.has_label or is_other, is_system=False
+        )
+
+    def _providers(self, top: str) -> list[Installed]:
+        found = [self._as_named(one) for one in providers(top)]
+        if found:
+            return found
+        # A build without metadata, such as Debian's OpenCV.
+        known = (name for name in self._pins if UNRECORDED.get(family(name)) == top)
+        if name := self._replacements.get(top) or next(known, None):
+            return [
+                Installed(name, Origin.INSTALLED, self._pins[name], frozenset({top}), (), True, False, False)
+            ]
         return []
 
+    # ------------------------------------------------------------ the walk
 
-@lru_cache(maxsize=256)
-def _read_folder(folder: str, changed: int) -> list[Installed]:
-    return [one for each in distributions(path=[folder]) if (one := _read(each, folder)).name]
+    def _resolve(self, tops: frozenset[str]) -> _Resolved:
+        origins = {top: self.origin(top) for top in tops}
+        roots = {
+            one.name: one for top in tops if origins[top] is not Origin.OWN for one in self._providers(top)
+        }
+        known = {name: self._as_named(one) for name, one in _by_name(self._folders).items()} | roots
+        _warn_of_system_names(roots.values())
+        walk = _Walk(known, [*parse_all(roots), *self._with_extras])
+        reached = [walk.reached(platform) for platform in PLATFORMS]
+        if walk.exact:
+            reached = [walk.reached(platform) for platform in PLATFORMS]
+        entries = {name: _Entry(_Rank.NAMED, pin) for name, pin in self._pins.items()}
+        modules: set[str] = set()
+        for name in sorted(set().union(*reached)):
+            one = known[name]
+            if one.pin:
+                rank = _Rank.FOUND if all(name in names for names in reached) else _Rank.FOR_ONE_PROCESSOR
+                entry = _Entry(rank, one.pin)
+                entries.setdefault(entry.name, entry)
+            elif name in walk.needed or name not in roots:
+                modules |= one.modules
+                if name in walk.needed and any(map(places, one.modules)):
+                    entries.setdefault(name, _Entry(_Rank.FOUND, name + SENT))
+        return _Resolved(Requirements(frozenset(entries.values()), frozenset(modules)), walk.options)
 
 
-def _read(distribution: Distribution, folder: str) -> Installed:
-    record, fields = distribution.read_text("RECORD"), distribution.metadata
-    modules = set(re.findall(r"^(\w+)(?:/|\.py,|\.[\w.-]*so,)", record or "", re.MULTILINE))
-    modules |= set((distribution.read_text("top_level.txt") or "").split() if len(modules) < 2 else ())
-    # Conda records the folder of its build. A project's own folder has metadata without a record.
-    is_direct = distribution.read_text("direct_url.json") and "conda" not in (
-        distribution.read_text("INSTALLER") or ""
-    )
-    is_indexed = not is_direct and (record or folder.endswith("-packages"))
-    name = normalised(fields["Name"] or "")
-    found = PIN.fullmatch(f"{name}=={fields['Version']}")
-    pin = f"{name}=={found[2]}" if is_indexed and found and not (found[3] and "dev" in found[2]) else ""
-    modules = {one for one in modules if one.isidentifier() and not one.startswith("__")}
-    return Installed(name, pin, frozenset(modules), tuple(dependencies(distribution)))
+class _Walk:
+    """Follows the requirements of installed distributions.
+
+    Attributes
+    ----------
+    needed
+        The names that a miner reads in the wheels that it installs.
+    exact
+        The names whose exact version belongs to a build that miners do not get. The next walk leaves them to
+        the miner, which reads them in the index's build.
+    options
+        The modules of optional dependencies, and whether each is loaded. A loaded one counts as required,
+        because it may change a library's results.
+    """
+
+    def __init__(self, known: dict[str, Installed], roots: list[Requirement]) -> None:
+        self._known = known
+        self._roots = roots
+        self._root_names = {normalised(root.name) for root in roots}
+        self.needed: set[str] = set()
+        self.exact: set[str] = set()
+        self.options: dict[str, bool] = {}
+
+    def reached(self, platform: Platform) -> set[str]:
+        """Return the installed distributions that the roots need on a platform."""
+        names = required(self._roots, lambda requirement: self._visit(requirement, platform), [platform])
+        return (names & self._known.keys()) - {"noria"} - self.exact
+
+    def _visit(self, requirement: Requirement, platform: Platform) -> list[Requirement]:
+        name = normalised(requirement.name)
+        if name == "noria" or name in self.exact or (one := self._known.get(name)) is None:
+            return []
+        found = parse_all(UNDECLARED.get(name, ()))
+        for each in parse_all(one.requires):
+            if (other := self._known.get(normalised(each.name))) is None:
+                continue
+            if applies(each, requirement.extras, [platform]):
+                found.append(each)
+                if one.pin:
+                    self.needed.add(other.name)
+                if one.has_label and _is_exact(each) and self._is_ordinary(other):
+                    self.exact.add(other.name)
+            elif applies(each, _extras_for_users(each), [platform]):
+                loaded = {module: _is_loaded(module) for module in other.modules}
+                self.options |= loaded
+                if any(loaded.values()):
+                    found += parse_all([f"{each.name}[{','.join(each.extras)}]"])
+        return found
+
+    def _is_ordinary(self, one: Installed) -> bool:
+        """Whether only another package has chosen a distribution's version."""
+        return bool(one.pin) and not one.has_label and one.name not in self._root_names
+
+
+def _is_exact(requirement: Requirement) -> bool:
+    return any(specifier.operator in ("==", "===") for specifier in requirement.specifier)
+
+
+def _extras_for_users(requirement: Requirement) -> list[str]:
+    """Return the words of a marker, which include the extras that it names."""
+    words = re.findall(r'"([^"]*)"', str(requirement.marker))
+    return [word for word in words if not FOR_DEVELOPERS.search(word)]
+
+
+def _is_loaded(module: str) -> bool:
+    return sys.modules.get(module) is not None
+
+
+def _folders() -> list[tuple[Installed, ...]]:
+    return [found for folder in sys.path if (found := installed_in(folder or "."))]
+
+
+def _by_name(folders: list[tuple[Installed, ...]]) -> dict[str, Installed]:
+    return {one.name: one for folder in reversed(folders) for one in folder}
+
+
+def _warn_of_system_names(roots: Iterable[Installed]) -> None:
+    if pins := sorted({one.pin for one in roots if one.is_system and one.pin}):
+        warnings.warn(
+            f"the system has installed {', '.join(pins)}, and on the miners' index such a name may belong to "
+            f"another project: check it, and confirm it with packages={pins}",
+            SandboxWarning,
+            stacklevel=1,
+        )

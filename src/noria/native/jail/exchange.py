@@ -68,7 +68,14 @@ class Exchange:
 
     def run(self, payload: memoryview, cores: list[int], spool: Path) -> tuple[Status, bytes]:
         """Return the call's status and output, after which the jail is ready for the next call."""
-        order = json.dumps({"command": self._call.command, "cores": cores, "length": len(payload)}).encode()
+        # On this way the variables reach no command line, and affect neither bubblewrap nor the worker.
+        fields = {
+            "command": self._call.command,
+            "env": self._call.env,
+            "cores": cores,
+            "length": len(payload),
+        }
+        order = json.dumps(fields).encode()
         self._jail.send(worker.FRAME.pack(worker.ORDER, len(order)) + order)
         self._receive(worker.STARTED)
         self._since, self.is_running = time.monotonic(), True

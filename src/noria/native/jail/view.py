@@ -6,6 +6,7 @@ import json
 import os
 import pwd
 import shutil
+import stat
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -19,6 +20,15 @@ SYSTEM: Final = (
     *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64"),
     *("/etc/ld.so.cache", "/etc/alternatives", "/etc/fonts", "/sys/devices/system/cpu"),
 )
+HOST_ETC: Final = Path("/etc")
+SETTINGS: Final = (
+    *("R/Renviron", "R/Makeconf", "R/ldpaths", "R/repositories"),
+    *("java-*/jvm-*.cfg", "java-*/logging.properties", "java-*/psfont*", "java-*/jfr/*.jfc"),
+    *("java-*/security/java.security", "java-*/security/*.policy", "java-*/security/policy/*/*.policy"),
+    *("java-*/security/nss.cfg", "java-*/security/blocked.certs", "java-*/security/public_suffix_list.dat"),
+)
+"""The files in ``/etc`` to which Debian's R and Java link. Their neighbours, such as ``Renviron.site`` and
+``jmxremote.password``, are where an owner keeps secrets."""
 RESERVED: Final = (WORK, HOME, OWN, "/packages", "/proc", "/dev", "/sys", "/run")
 """The jail has its own, or must not see the machine's."""
 THREAD_COUNTS: Final = (
@@ -127,7 +137,7 @@ class View:
         for cover in covers:
             words += "--tmpfs", cover
         mounted: list[Path] = []
-        for source in (*self._system, *sorted(self._added)):
+        for source in (*self._system, *sorted(self._added), *_settings()):
             if not any(map(source.is_relative_to, mounted)):
                 mounted.append(source)
                 is_link = source.parent == Path("/") and source in self._system and source.is_symlink()
@@ -143,8 +153,15 @@ class View:
         words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", WORK
         for fixed in (*covers, "/dev", "/"):
             words += "--remount-ro", fixed
-        search = self._search if python is None else [str(python.program.parent), *self._search]
+        search = [f"/packages/{index}/bin" for index, one in enumerate(packages) if (one / "bin").is_dir()]
+        search += self._search if python is None else [str(python.program.parent), *self._search]
         variables = {"PATH": ":".join(search), "HOME": HOME, "USER": "noria", "LANG": "C.UTF-8"}
         for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
             words += "--setenv", name, value
         return [str(word) for word in words]
+
+
+def _settings() -> list[Path]:
+    """Return those of `SETTINGS` that exist, are no links, and that every user may read."""
+    files = [file for pattern in SETTINGS for file in HOST_ETC.glob(pattern)]
+    return [file for file in files if file.resolve() == file and file.stat().st_mode & stat.S_IROTH]

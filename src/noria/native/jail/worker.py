@@ -45,6 +45,7 @@ ESCAPE = "noria-escaped-"
 """Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
 LOST = "noria: incomplete files: "
 """Begins the last line of a log if a link does not return, or a process was ended while it wrote."""
+RUNNER = "--runner"
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
 
@@ -235,7 +236,7 @@ class Worker:
             if self.child:
                 os.kill(self.child, signal.SIGCONT)
             else:
-                self.fork(order["command"])
+                self.fork(order["command"], dict(order["env"]))
             if not order["command"]:
                 self.pass_payload(order["length"])
             code = self.follow()
@@ -261,8 +262,8 @@ class Worker:
                 with suppress(OSError):
                     os.sched_setaffinity(int(thread), cores)
 
-    def fork(self, command: list[str]) -> None:
-        """Start the command, or the runner if it is empty."""
+    def fork(self, command: list[str], env: dict[str, str]) -> None:
+        """Start the command, or the runner if it is empty. Only that process gets the variables `env`."""
         self.pipes.close()
         (self.stdout, stdout), (self.log, log) = os.pipe(), os.pipe()
         self.channel, channel = socket.socketpair()
@@ -285,10 +286,17 @@ class Worker:
             os.dup2(log, 2)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            os.environ.update(env)
             if command:
                 signal.signal(signal.SIGPIPE, signal.SIG_DFL)
                 signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
                 os.execvp(command[0], command)
+            if env:
+                # Python and the linker read some variables only at their start.
+                os.set_inheritable(channel.fileno(), True)
+                os.set_inheritable(stdout, True)
+                words = [RUNNER, str(channel.fileno()), str(stdout), *self.packages]
+                os.execv(sys.executable, [sys.executable, "-P", "-S", __file__, *words])
             serve_python(channel, stdout, self.packages)
         except BaseException as error:
             code = 127 if command else 1
@@ -387,5 +395,16 @@ def main(descriptor: str, tasks: str, *packages: str) -> None:
         worker.serve()
 
 
+def run_afresh(channel: str, pipe: str, *packages: str) -> None:
+    """Be the runner in a new interpreter, which behaves like a forked one."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    os.set_inheritable(int(channel), False)
+    os.set_inheritable(int(pipe), False)
+    serve_python(socket.socket(fileno=int(channel)), int(pipe), list(packages))
+    os._exit(0)
+
+
 if __name__ == "__main__":
+    if sys.argv[1] == RUNNER:
+        run_afresh(*sys.argv[2:])
     main(*sys.argv[1:])

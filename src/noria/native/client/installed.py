@@ -1,0 +1,200 @@
+"""The distributions on this machine: their modules, and whether an index is likely to have them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Collection
+from dataclasses import dataclass
+from enum import Enum
+from functools import lru_cache
+from importlib.metadata import Distribution, distributions
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+from packaging.version import InvalidVersion, Version
+
+from noria.work.distributions import normalised
+
+CONDA_NAMES: Final = {
+    "faiss": "faiss-cpu=={}",
+    # The index's versions have a fourth number. A jail has no display.
+    "opencv-python": "opencv-python-headless=={}.*",
+    "opencv-python-headless": "opencv-python-headless=={}.*",
+}
+"""The index's name for what conda builds under another."""
+UNRECORDED: Final = {"opencv-python": "cv2"}
+"""The module of a distribution and its variants, which conda's and Debian's metadata do not name."""
+WITHOUT_WHEEL: Final = {"antlr4-python3-runtime": Version("4.9.3"), "docopt": Version("0.6.2")}
+"""The last version for which PyPI has no wheel. This helps if the installer has left no trace of a build."""
+VARIANT: Final = re.compile(r"(-(cpu|gpu|cuda\d*x?|cu\d+|rocm|binary|bin|headless|contrib|simd)(?=-|$))+")
+"""Marks another build of the same modules, as in ``faiss-cpu``."""
+SYSTEM_FOLDERS: Final = re.compile(r"/usr/lib(64)?/python3[\d.]*/(dist|site)-packages")
+
+
+class Origin(Enum):
+    """How a top-level module reaches a jail."""
+
+    INSTALLED = "miners install it"
+    SOURCE = "it is installed here, but miners cannot install it"
+    OWN = "it is the user's own, which includes an editable install"
+
+
+@dataclass(frozen=True, slots=True)
+class Installed:
+    """A distribution on this machine.
+
+    Attributes
+    ----------
+    pin
+        What miners install for it, such as ``numpy==2.1.0``; empty unless its origin is `Origin.INSTALLED`.
+    requires
+        Its lines of ``Requires-Dist``.
+    has_label
+        Whether its version has a label such as ``+cu118``, so that the index's build is another.
+    is_system
+        Whether the system's package manager has installed it, under a name that the index may not share.
+    """
+
+    name: str
+    origin: Origin
+    pin: str
+    modules: frozenset[str]
+    requires: tuple[str, ...]
+    is_compiled: bool
+    has_label: bool
+    is_system: bool
+
+
+def family(name: str) -> str:
+    """Return the name that the builds of a distribution share."""
+    return VARIANT.sub("", normalised(name))
+
+
+def places(top: str) -> list[str]:
+    """Return the folders of a top-level package, or the file of a module, without importing it."""
+    try:
+        spec = find_spec(top)
+    except (ValueError, ImportError):
+        return []
+    if spec is None:
+        return []
+    return list(spec.submodule_search_locations or ([str(spec.origin)] if spec.has_location else []))
+
+
+def providers(top: str) -> list[Installed]:
+    """Return the distributions whose files hold a top-level module."""
+    found = []
+    for place in map(Path, places(top)):
+        # A compiled module may have registered itself under a short name.
+        for inner in [place, *place.parents[:-1]] if place.suffix == ".so" else [place]:
+            name = inner.name.partition(".")[0]
+            found += [one for one in installed_in(str(inner.parent)) if name in one.modules]
+    return found
+
+
+def installed_in(folder: str) -> tuple[Installed, ...]:
+    """Return the distributions in a folder of the import path."""
+    try:
+        return _read_folder(folder, Path(folder).stat().st_mtime_ns)
+    except OSError:
+        return ()
+
+
+@lru_cache(maxsize=256)
+def _read_folder(folder: str, changed: int) -> tuple[Installed, ...]:
+    found = list(distributions(path=[folder]))
+    built = _built_by_pip() if found else set()
+    return tuple(one for each in found if (one := _read(each, folder, built)).name)
+
+
+def _built_by_pip() -> set[tuple[str, str]]:
+    """Return the names and versions that pip has built, because it has found no wheel. It caches these."""
+    caches = os.environ.get("XDG_CACHE_HOME") or f"{os.environ.get('HOME')}/.cache"
+    cache = Path(os.environ.get("PIP_CACHE_DIR") or f"{caches}/pip")
+    names = [wheel.name.split("-") for wheel in cache.glob("wheels/*/*/*/*/*-*.whl")]
+    return {(normalised(name), version) for name, version, *_ in names}
+
+
+def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, str]]) -> Installed:
+    fields = distribution.metadata
+    name = normalised(fields["Name"]) if fields and "Name" in fields else ""
+    record = distribution.read_text("RECORD") or ""
+    modules = _modules(distribution, name, record)
+    if record:
+        is_compiled = ".so," in record
+    else:
+        is_compiled = any(_has_compiled_files(Path(folder), module) for module in modules)
+    is_conda = _is_conda(distribution, folder)
+    version = _version(fields["Version"]) if name and "Version" in fields else None
+    # Conda records the folder of its build.
+    url = None if is_conda else distribution.read_text("direct_url.json")
+    # A project's own folder has metadata without a record.
+    if _is_editable(url) or not (record or folder.endswith("-packages")):
+        origin, pin = Origin.OWN, ""
+        modules = modules or frozenset({name.replace("-", "_")})
+    elif (
+        url
+        or version is None
+        or (version.local and version.is_devrelease)
+        or (modules and not is_compiled and _lacks_wheel(distribution, name, version, built))
+    ):
+        origin, pin = Origin.SOURCE, ""
+    else:
+        form = CONDA_NAMES.get(name) if is_conda else None
+        origin, pin = Origin.INSTALLED, (form or name + "=={}").format(version.public)
+    return Installed(
+        name=name,
+        origin=origin,
+        pin=pin,
+        modules=modules,
+        requires=tuple(distribution.requires or ()) if name else (),
+        is_compiled=is_compiled,
+        has_label=version is not None and version.local is not None,
+        is_system=bool(SYSTEM_FOLDERS.fullmatch(folder)),
+    )
+
+
+def _modules(distribution: Distribution, name: str, record: str) -> frozenset[str]:
+    modules = set(re.findall(r"^(\w+)(?:/|\.py,|\.(?:[\w.-]*\.)?so,)", record, re.MULTILINE))
+    if len(modules) < 2:
+        modules.update((distribution.read_text("top_level.txt") or "").split())
+    if not modules and not record:
+        modules.add(UNRECORDED.get(family(name), name.replace("-", "_")))
+    return frozenset(one for one in modules if one.isidentifier() and not one.startswith("__"))
+
+
+def _has_compiled_files(folder: Path, module: str) -> bool:
+    return any(folder.glob(f"{module}.*so")) or any((folder / module).rglob("*.so"))
+
+
+def _version(text: str) -> Version | None:
+    try:
+        return Version(text)
+    except InvalidVersion:
+        return None
+
+
+def _is_conda(distribution: Distribution, folder: str) -> bool:
+    if (installer := distribution.read_text("INSTALLER")) is not None:
+        return "conda" in installer
+    return Path(folder, "../../../conda-meta").is_dir()
+
+
+def _is_editable(direct_url: str | None) -> bool:
+    try:
+        return bool(json.loads(direct_url or "")["dir_info"]["editable"])
+    except (ValueError, LookupError, TypeError):
+        return False
+
+
+def _lacks_wheel(
+    distribution: Distribution, name: str, version: Version, built: Collection[tuple[str, str]]
+) -> bool:
+    """Guess whether the index has only a source archive. After a miss, the miner's error names the remedy."""
+    if (name, str(version)) in built or (name in WITHOUT_WHEEL and version <= WITHOUT_WHEEL[name]):
+        return True
+    # uv and an old pip leave these after a build.
+    return any(distribution.read_text(file) is not None for file in ("uv_build.json", "installed-files.txt"))
