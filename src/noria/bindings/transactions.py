@@ -19,6 +19,7 @@ GAS_CAP: Final = 2**24
 """The margins never raise a gas limit above the maximum of EIP-7825."""
 BUMP_PERCENT: Final = 13
 """Fee increase of a replacement transaction. Mempools require 10 %."""
+QUEUED_COST: Final = re.compile(r"insufficient funds.*queued cost ([0-9]{1,78})")
 NEEDED_TIP: Final = re.compile(r"(?:it needs a tip of|this chain needs) (\d{1,30}) ")
 
 
@@ -51,6 +52,12 @@ def sign_transaction(
 def bumped(amount: int) -> int:
     """Return a fee that is high enough to replace this one."""
     return amount + amount * BUMP_PERCENT // 100 + 1
+
+
+def queued_cost(refusal: TransactionRefused) -> int:
+    """Return the wei that the account's waiting transactions tie up, if that is the reason for a refusal."""
+    found = QUEUED_COST.search(str(refusal))
+    return 0 if found is None else int(found[1])
 
 
 def needed_tip(refusal: TransactionRefused) -> int | None:

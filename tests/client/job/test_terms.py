@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from noria.bindings.access import TransactionRefused
 from noria.bindings.market.calls import publish_call
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
@@ -11,9 +12,11 @@ from noria.bindings.sending import TransactionSender
 from noria.client.job.recovery import end_job
 from noria.client.job.settings import JobOptions, settings_of
 from noria.client.job.setup import Connected, WrongDeveloper
+from noria.execution.mempool.rules import insufficient_funds
 from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.inference.gateway.hiring import open_model_job
 from noria.market.enclaves.rule import EnclaveRule
+from noria.market.requester.errors import NotFunded
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.primitives.addresses import checksum_address
 from tests.contracts.market import DEVELOPER, PINNED, PROGRAM, REQUESTER, SESSION, Market, key_of, market_spec
@@ -117,3 +120,14 @@ async def test_miners_that_are_no_list_of_addresses_are_refused_before_a_job_ope
 def test_a_developer_is_an_address(developer):
     with pytest.raises(ValueError, match="developer must be an address"):
         settings_of("1 NOR", JobOptions(), developer=developer, warns_of_waits=False)
+
+
+async def test_jobs_that_open_together_name_the_money_that_the_others_take(tmp_path):
+    _, connected, contract = start(tmp_path, with_wages(market_spec()))
+
+    async def refuse(raw):
+        raise TransactionRefused(str(insufficient_funds(20 * 10**18, 15 * 10**18, 10 * 10**18)))
+
+    connected.access.send = refuse
+    with pytest.raises(NotFunded, match=r"waiting transactions need 15 NOR, the budget is .* smaller budget"):
+        await contract.open(PLAN, SESSION.address)

@@ -34,6 +34,7 @@ from noria.bindings.market.views import (
     read_job,
 )
 from noria.bindings.sending import TransactionOverdue, TransactionReverted, confirmation_wait_seconds
+from noria.bindings.transactions import queued_cost
 from noria.bindings.typed_data import details_hash
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import OPENING_MAY_COME, JobNotOpened, NotFunded, OpeningOverdue
@@ -48,6 +49,7 @@ ASSIGN_GAS: Final = 4_000_000
 """Enough for any draw. Unused gas costs nothing."""
 EPOCH_END: Final = 64
 """Before the fork ``wages``, jobs with drawn miners are not opened in the last 64th of an epoch."""
+LOCKED: Final = "Each open job locks its whole budget"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,11 +174,7 @@ class JobContract:
         """
         balance = await self.balance()
         if balance < plan.budget:
-            raise NotFunded(
-                f"{checksum_address(self.requester)} has {exact_amount(balance)}, the budget is "
-                f"{exact_amount(plan.budget)}: send it money (`noria wallet faucet` on a local network), or "
-                "use a smaller budget"
-            )
+            raise self._not_funded(plan, balance)
         developer = plan.developer if plan.developer is not None and await self.has_wages() else None
         if plan.named:
             data = open_directed_call(
@@ -209,12 +207,22 @@ class JobContract:
         try:
             result = await self._sender.send_call(JOB_MARKET, data, plan.budget)
         except InsufficientFunds as error:
-            raise NotFunded(str(error)) from None
+            raise NotFunded(f"{error}, or use a smaller budget. {LOCKED}") from None
         except (CallReverted, TransactionReverted, TransactionRefused) as error:
+            if isinstance(error, TransactionRefused) and (queued := queued_cost(error)):
+                raise self._not_funded(plan, balance, queued) from None
             raise JobNotOpened(f"the job was not opened: {error}") from None
         except TransactionOverdue as error:
             raise OpeningOverdue(f"{OPENING_MAY_COME} ({error})") from None
         return self._opened(result)
+
+    def _not_funded(self, plan: JobPlan, balance: int, queued: int = 0) -> NotFunded:
+        waiting = f", of which its waiting transactions need {exact_amount(queued)}" if queued else ""
+        return NotFunded(
+            f"{checksum_address(self.requester)} has {exact_amount(balance)}{waiting}, the budget is "
+            f"{exact_amount(plan.budget)}: send it money (`noria wallet faucet` on a local network), or "
+            f"use a smaller budget. {LOCKED}"
+        )
 
     def _opened(self, result: TransactionResult) -> OpenedJob:
         for log in result.logs:
