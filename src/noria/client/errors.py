@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.work.logs import marked
 from noria.work.receipts import Status
 from noria.work.results.decode import printable
 
@@ -102,7 +103,7 @@ def failure(
     message: str = "",
 ) -> UnitFailed:
     """Return the error for a failed call or WebAssembly program, with the last lines of its log as a note."""
-    text = printable(log.decode("utf-8", errors="replace"))
+    text = printable(marked(log).decode("utf-8", errors="replace"))
     lines = [line[:LINE_LENGTH] for line in text.splitlines()[-LOG_LINES:]]
     last = lines[-1] if lines else "the log is empty"
     kind = KINDS.get(status, ProgramFailed)

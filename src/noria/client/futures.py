@@ -7,9 +7,11 @@ from concurrent.futures import InvalidStateError
 from typing import Final, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
+from noria.client.interrupts import awaited
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.file_setup import with_file_setup
+from noria.work.logs import marked
 from noria.work.receipts import Receipt
 from noria.work.results.decode import printable
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord
@@ -83,7 +85,7 @@ class CallFuture(UnitFuture[T]):
     @property
     def log(self) -> str:
         """The function's printed output, truncated to 64 KiB, with control characters escaped."""
-        return printable(self._known().log.decode("utf-8", errors="replace"))
+        return printable(marked(self._known().log).decode("utf-8", errors="replace"))
 
     @property
     def fuel(self) -> int:
@@ -94,6 +96,10 @@ class CallFuture(UnitFuture[T]):
     def seconds(self) -> float:
         """How long the call ran on this machine."""
         return self._known().seconds
+
+    def result(self, timeout: float | None = None) -> T:
+        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
+        return awaited(self, super().result, timeout)
 
     def repeats(self, outcome: Outcome) -> bool:
         """Give the call scratch space or pickles if it failed for lack of them. Only the pool calls this."""

@@ -7,8 +7,10 @@ from concurrent.futures import CancelledError, Future, InvalidStateError
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
+from noria.client.interrupts import awaited
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
+from noria.work.logs import marked
 from noria.work.results.decode import printable
 from noria.work.workers import Outcome
 
@@ -55,7 +57,7 @@ class NetworkFuture(Future[T]):
     def log(self) -> str:
         """The function's printed output, truncated to 64 KiB, with control characters escaped."""
         self._known()
-        return printable(self._log.decode("utf-8", errors="replace"))
+        return printable(marked(self._log).decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> dict[str, bytes]:
@@ -106,6 +108,10 @@ class NetworkFuture(Future[T]):
         if super().cancelled():
             return True
         return self._is_stopping and self.done() and isinstance(super().exception(), CancelledError)
+
+    def result(self, timeout: float | None = None) -> T:
+        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
+        return awaited(self, super().result, timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Return the call's exception; raise `CancelledError` if it was cancelled or stopped."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import sys
+import termios
 import warnings
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Final
 
 from noria.cli.job.files import Files
 from noria.cli.job.running import costs, managed_executor, summary
@@ -25,6 +28,10 @@ from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.executor import NativeExecutor
 from noria.node.logs import configure_logging
 
+NO_INPUT: Final = (
+    "the command does not get this standard input: save it in a file, and name that with --files or --map"
+)
+
 
 def run_command(
     files: Files,
@@ -41,6 +48,8 @@ def run_command(
     template, output_dir = (files.script, *(files.arguments or ())), files.output_dir
     lines = plan_lines(template, files.map_file, encoding)
     jobs: list[JobHandle] = []
+    if has_input := _has_unread_input():
+        show_warning(NO_INPUT)
 
     def connect() -> NativeExecutor:
         return NativeExecutor(
@@ -78,10 +87,19 @@ def run_command(
             raise CommandError(f"{error} (set --budget; {advice})") from None
         finally:
             calls.finish(is_resumable=output_dir is not None)
+            if not has_input and _has_unread_input():
+                show_warning(NO_INPUT)
             if jobs or not calls.due:
                 note(f"{calls}{'' if jobs else '; nothing was spent, and the results are not verified'}")
             for job in jobs:
                 print(json.dumps(costs(job.view())) if as_json else summary(job.view()), file=sys.stderr)
+
+
+def _has_unread_input() -> bool:
+    """Return whether standard input has data, without reading it: a shell's loop may still want it."""
+    with suppress(AttributeError, OSError, ValueError):
+        return not sys.stdin.isatty() and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
+    return False
 
 
 def _show_warning(message: Warning | str, *_: object, **__: object) -> None:

@@ -25,6 +25,7 @@ from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.work.attachments import attachments
 from noria.work.ids import blob_id, program_id
+from noria.work.logs import marked
 from noria.work.patch_code import warn_if_unpatched
 from noria.work.receipts import Status
 from noria.work.runtimes import SCIENCE, pinned
@@ -65,7 +66,7 @@ def run_program(
         files = {"files": sorted(future.files)} if future.files else {}
         print(json.dumps(unit_report(future, outcome, with_output=output is None) | files))
     else:
-        show_log(outcome.log)
+        show_log(marked(outcome.log))
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
     folder.save(future.files, future.receipt.unit_id, task.files)
     require_ok(path.name, outcome.status)
@@ -133,7 +134,7 @@ def unit_report(future: UnitFuture[Outcome], outcome: Outcome, *, with_output: b
         "unit": record.unit_id.hex(),
         "output_id": record.output_id.hex(),
         "output_bytes": len(outcome.output),
-        "log": outcome.log.decode(errors="replace"),
+        "log": marked(outcome.log).decode(errors="replace"),
     }
     return report | (output_fields(outcome.output) if with_output and outcome.status == Status.OK else {})
 

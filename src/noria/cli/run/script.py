@@ -25,6 +25,7 @@ from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.work.capture.scripts import ScriptFunction, read_script
 from noria.work.functions import RemoteError, RemoteTraceback, decode_result
+from noria.work.logs import marked
 from noria.work.receipts import Status
 from noria.work.results.decode import file_advice, has_exited
 from noria.work.runtimes import ensure_installed
@@ -87,7 +88,7 @@ def run_script(
         report = result_record(answer, record.fuel, record.unit_id.hex(), future.files)
         print(json.dumps(report | {"seconds": round(record.seconds, 6)}))
     else:
-        show_log(record.log)
+        show_log(marked(record.log))
         if answer.failure is not None and answer.failure.traceback:
             show_log(answer.failure.traceback.encode(errors="backslashreplace"))
         ending = summary(record.status, record.fuel, record.seconds)
@@ -118,7 +119,7 @@ def unit_of(runtime: ProgramSource, archive: bytes, fuel: int, folder: UnitFolde
 
 def decode_outcome(outcome: Outcome) -> CallResult:
     """Decode a unit's outcome into a result or a failure."""
-    log = outcome.log.decode(errors="replace")
+    log = marked(outcome.log).decode(errors="replace")
     if outcome.status != Status.OK:
         name = outcome.status.name.title().replace("_", "")
         return CallResult(

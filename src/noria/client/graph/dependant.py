@@ -6,6 +6,8 @@ import threading
 from concurrent.futures import Future, InvalidStateError
 from typing import Any, TypeVar
 
+from noria.client.interrupts import awaited
+
 T = TypeVar("T")
 
 
@@ -30,6 +32,10 @@ class DependantFuture(Future[T]):
         if not self.done():
             raise InvalidStateError("the call has not ended yet; wait for result() first")
         raise InvalidStateError("the call never completed, so it has no receipt, log or fuel")
+
+    def result(self, timeout: float | None = None) -> T:
+        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
+        return awaited(self, super().result, timeout)
 
     def running(self) -> bool:
         """Return whether the call's own unit is running."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import builtins
+import os
 import sys
 import warnings
 from collections.abc import Iterable, Sequence
@@ -236,5 +238,9 @@ def amount_of(name: str, value: str | int) -> Wei:
 
 
 def program_name() -> str:
-    """Return the name of the running script."""
+    """Return the name of the running script or notebook."""
+    if hasattr(getattr(builtins, "get_ipython", object)(), "kernel"):
+        # VS Code and Jupyter's server name the notebook in different places.
+        path = getattr(sys.modules["__main__"], "__vsc_ipynb_file__", os.environ.get("JPY_SESSION_NAME"))
+        return Path(str(path)).name[:100] if str(path).endswith(".ipynb") else "notebook"
     return Path(sys.argv[0]).name[:100] if sys.argv and sys.argv[0] else "interactive"

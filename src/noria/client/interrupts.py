@@ -1,0 +1,37 @@
+"""Tell the user of a notebook or a prompt that a call runs on after the wait for it was interrupted."""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True) ends all calls"
+_INTERRUPTED: Final[weakref.WeakSet[Future[Any]]] = weakref.WeakSet()
+
+
+def awaited(future: Future[T], wait: Callable[[float | None], T], timeout: float | None) -> T:
+    """Wait for a future's result. An interrupt leaves the call alone, so that the user can wait again."""
+    if _INTERRUPTED and not future.done():
+        earlier = [one for one in _INTERRUPTED if one is not future and not one.done()]
+        _INTERRUPTED.clear()
+        if earlier:
+            _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
+    try:
+        return wait(timeout)
+    except KeyboardInterrupt:
+        # In a script, the interrupt goes on to close the executor.
+        if hasattr(sys, "ps1") and not future.done():
+            _INTERRUPTED.add(future)
+            _say(f"the call runs on: {REMEDY}")
+        raise
+
+
+def _say(line: str) -> None:
+    with suppress(OSError, ValueError):
+        print(f"noria: {line}", file=sys.stderr)
