@@ -29,6 +29,7 @@ from noria.client.sklearn_tasks import Task, portable, stays_here
 from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
 from noria.native.client.executor import NativeExecutor
+from noria.native.kit import chunks
 
 try:
     from joblib import parallel as joblib_parallel
@@ -52,6 +53,8 @@ class InvalidSetting(TypeError):
 
 class _NativeRunner(BatchRunner):
     """Sends batches to a `NativeExecutor`, whose tasks carry their seeds themselves."""
+
+    call_some = staticmethod(chunks.call_some)
 
     def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
         super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)

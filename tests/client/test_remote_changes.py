@@ -5,15 +5,17 @@ import io
 import pickle
 import re
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import numpy as np
 import pytest
 
-from noria import LocalExecutor, Remote
+from noria import LocalExecutor, NativeExecutor, Remote, SandboxWarning
 from noria.client import remote as remotes
 from tests.client.object_tasks import Ledger
 from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
 
@@ -172,3 +174,53 @@ def test_a_formula_gets_the_globals_that_it_calls(science: Any, executor: LocalE
     data = table()
     expected = np.polyfit(np.log(data.x), data.y / 2, 1)[0]
     assert executor.submit(slope, data).result() == pytest.approx(expected)
+
+
+TOTAL = 0
+HISTORY: list[int] = []
+
+
+class Counting:
+    count = 0
+
+    def __init__(self) -> None:
+        self.pattern = re.compile("")
+
+    def in_class(self) -> int:
+        Counting.count += 1
+        return 1
+
+    def in_global(self) -> int:
+        global TOTAL
+        TOTAL += 1
+        return 1
+
+    def in_list(self) -> int:
+        HISTORY.append(1)
+        return 1
+
+    def in_default(self, seen: list[int] = []) -> int:  # noqa: B006
+        seen.append(1)
+        return 1
+
+    def reads(self) -> bool:
+        return TOTAL + len(HISTORY) + Counting.count >= 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_native", [False])
+def test_a_change_to_a_module_or_a_class_gives_a_warning(executor: LocalExecutor, is_native: bool) -> None:
+    (require_jail if is_native else python_runtime)()
+    with NativeExecutor.local(1, memory="512 MiB") if is_native else nullcontext(executor) as chosen:
+        remote = chosen.submit(Counting).result()
+    assert isinstance(remote, Remote)
+    assert remote.reads()
+    changes = {
+        "in_class": "Counting.count",
+        "in_global": "TOTAL",
+        "in_list": "HISTORY",
+        "in_default": "state",
+    }
+    for method, changed in changes.items():
+        with pytest.warns(SandboxWarning, match=f"changes .*{changed}"):
+            assert getattr(remote, method)() == 1

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from scipy import stats
 from scipy.spatial import cKDTree
-from sklearn.base import BaseEstimator, TransformerMixin
+from sklearn.base import BaseEstimator, TransformerMixin, clone
 from sklearn.datasets import load_iris
 from sklearn.neighbors import KNeighborsClassifier
 from sklearn.pipeline import make_pipeline
@@ -65,6 +65,9 @@ def test_a_model_runs_once_predicts_and_loads(executor: LocalExecutor) -> None:
         model.fit(X, Y[::-1])
     with pytest.raises(ValueError, match="read-only"):
         model.classes_[0] = 5
+    unfitted = clone(model)
+    assert unfitted[2].n_neighbors == 1
+    assert not hasattr(unfitted[1], "mean_")
 
 
 def test_equal_units_give_equal_pickles(executor: LocalExecutor) -> None:

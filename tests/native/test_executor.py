@@ -182,9 +182,9 @@ def test_calls_of_a_chunk_do_not_see_each_others_files(executor):
             file.write("x")
         return Path("notes.txt").stat().st_size
 
-    with pytest.warns(FileNotWritten, match="discarded") as caught:
+    with pytest.warns(UserWarning, match="discarded|appends to") as caught:
         assert list(executor.map(append, range(6), chunksize=3)) == [1] * 6
-    assert len(caught) == 1
+    assert [one.category.__name__ for one in caught] == ["FileNotWritten", "FileNotSent"]
 
 
 @pytest.mark.slow

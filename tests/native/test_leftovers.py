@@ -4,18 +4,25 @@ import ctypes
 import gzip
 import importlib
 import logging
+import multiprocessing
 import os
 import subprocess
 import sys
+import tempfile
 import threading
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import partial
+from itertools import islice
 from os import environ
 from pathlib import Path
 
 import pytest
 
-from noria import CannotTravel, FileNotSent, FileNotWritten, NativeExecutor, SandboxWarning
+from noria import CannotTravel, FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
+from noria.client.maps.chunks import ChunkSizer
 from noria.native.client.functions import NativeFunction
+from noria.native.client.future import NativeFuture
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
@@ -143,3 +150,110 @@ def test_a_variable_or_a_file_that_a_call_would_miss_gives_a_warning(monkeypatch
 def test_only_true_trusts_results():
     with pytest.raises(TypeError, match="trust_results"):
         NativeExecutor.local(trust_results="no")
+
+
+def late_save():
+    time.sleep(60)
+    Path("late.txt").write_text("late")
+
+
+def kept(thing):
+    sys.kept = thing
+    return thing
+
+
+FORK = multiprocessing.get_context("fork")
+LEFT = {
+    "the process 'python": lambda: FORK.Process(target=late_save).start(),
+    "the process 'pytho": lambda: FORK.Process(target=late_save, daemon=True).start(),
+    "the process 's": lambda: subprocess.Popen(["sh", "-c", "sleep 60; echo > late.txt"]).pid,
+    "'sh' failed": lambda: (
+        kept(subprocess.Popen(["sh", "-c", "yes && echo > a"], stdout=subprocess.PIPE)).pid
+    ),
+    "thread 'late_save'": lambda: threading.Thread(target=late_save, daemon=True).start(),
+    "a task of a pool": lambda: kept(ThreadPoolExecutor(1)).submit(late_save).done(),
+    "task of a pool": lambda: kept(FORK.Pool(1)).apply_async(time.sleep, [60]).ready(),
+    "'/tmp/out/a.csv' is": lambda: os.system("mkdir /tmp/out; echo 1 > /tmp/out/a.csv"),
+    "'~/model.bin' is": lambda: (Path.home() / "model.bin").write_text("1"),
+    "'/dev/shm/a' is": lambda: Path("/dev/shm/a").write_text("1"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("words", LEFT)
+def test_work_or_a_file_that_a_call_leaves_behind_gives_a_warning(plain_executor, words):
+    with pytest.warns(FileNotWritten, match=words):
+        plain_executor.submit(LEFT[words]).result()
+    assert plain_executor.submit(abs, -1).result() == 1
+
+
+def use_pools():
+    with FORK.Pool(1) as pool, ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
+        return pool.map(abs, [-1]) + list(other.map(abs, [-2]))
+
+
+def use_loky():
+    import joblib
+
+    return joblib.Parallel(2)(joblib.delayed(abs)(number) for number in (-1, -2))
+
+
+def use_scratch_space():
+    Path(tempfile.mkdtemp(prefix="run"), "a").write_text("1")
+    os.system("echo 1 > $(mktemp); mkdir -p ~/.cache/a; echo 1 > ~/.cache/a/b; echo 1 > /tmp/a; cp /tmp/a .")
+    return [1, 2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "work",
+    [
+        use_pools,
+        use_loky,
+        use_scratch_space,
+        lambda: list(ThreadPoolExecutor(1).map(abs, [-1, -2])),
+        lambda: kept(FORK.Pool(1)).map(abs, [-1, -2]),
+        lambda: list(kept(FORK.Manager()).list([1, 2])),
+        lambda: list(kept(ProcessPoolExecutor(1, FORK)).map(abs, [-1, -2])),
+        lambda: list(kept(ThreadPoolExecutor(1)).map(abs, [-1, -2])),
+    ],
+)
+def test_idle_pools_and_temporary_files_give_no_warning(executor, work):
+    assert executor.submit(work).result() == [1, 2]
+
+
+@pytest.mark.long
+def test_a_command_gets_a_moment_for_its_last_processes(executor):
+    assert dict(ended(executor.submit_command(["sh", "-c", "(sleep 0.1; echo 1 > z) &"])).files) == {
+        "z": b"1\n"
+    }
+    with pytest.warns(FileNotWritten, match="'sleep' still ran"):
+        executor.submit_command(["sh", "-c", "sleep 60 &"]).result()
+    with pytest.warns(FileNotWritten, match="'/tmp/z' is discarded"):
+        executor.submit_command(["sh", "-c", "echo 1 > /tmp/z"]).result()
+
+
+def test_a_call_counts_only_its_own_cores(executor):
+    assert executor.submit(lambda: (os.cpu_count(), multiprocessing.cpu_count())).result() == (1, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "error"), [(0.3, ValueError), (1.3, ProgramFailed)])
+def test_a_long_call_that_fails_among_short_ones_runs_once(plain_executor, monkeypatch, seconds, error):
+    def work(number):
+        if number == 30:
+            print("long call", flush=True)
+            time.sleep(seconds)
+            raise ValueError("diverged") if error is ValueError else os._exit(3)
+        return number
+
+    logs, settle = [], NativeFuture.settle
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: 20)
+    monkeypatch.setattr(
+        NativeFuture, "settle", lambda one, result: (logs.append(result.log), settle(one, result))
+    )
+    results = plain_executor.map(work, range(80))
+    assert list(islice(results, 30)) == list(range(30))
+    with pytest.raises(error):
+        next(results)
+    assert b"".join(logs).count(b"long call") == 1

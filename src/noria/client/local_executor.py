@@ -120,6 +120,7 @@ class LocalExecutor(Executor):
         self._streams = RandomStreams(seed)
         self._files = ExecutorFiles(files, output)
         self._choice = RuntimeChoice(runtime, packages, (files, output) != (None, None))
+        self._files.lookups.packages = self._choice.packages
         self._objects = ReturnedObjects(self._choice.packages, trusts=trust_results)
         self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
         self._program("", STANDARD.runtime)

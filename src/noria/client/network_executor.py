@@ -204,6 +204,7 @@ class Executor(futures.Executor):
         )
         self._packages = packages if isinstance(packages, str) else tuple(packages)
         self._choice = RuntimeChoice(runtime, self._packages, (files, output) != (None, None))
+        self._files.lookups.packages = self._packages
         objects = ReturnedObjects(
             self._choice.packages, trusts=trust_results, is_confidential=confidential is not None
         )

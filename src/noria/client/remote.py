@@ -9,6 +9,7 @@ import pickle
 import re
 import sys
 import threading
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -20,11 +21,14 @@ from noria.work import restore_guest
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.capture.recipes import guest_function, sent_from
 from noria.work.results.decode import MalformedResult, printable
+from noria.work.results.notices import SandboxWarning
+from noria.work.watch_guest import use_watched
 
 if TYPE_CHECKING:
     from noria.client.local_executor import LocalExecutor
 
 USE: Final = guest_function(restore_guest.use_object)
+USE_WATCHED: Final = partial(guest_function(use_watched), USE)
 ITEMS_MAX: Final = 1_000_000
 """The most items that an iteration gives."""
 NAME: Final = re.compile(r"\w{1,60}", re.ASCII)
@@ -109,6 +113,10 @@ class Remote(Pickled):
     def __deepcopy__(self, memo: object) -> Remote:
         return self
 
+    def __sklearn_clone__(self) -> Any:
+        """Return an unfitted estimator with the same parameters, for `sklearn.clone`."""
+        return self._answer("__sklearn_clone__")
+
     def __getattr__(self, name: str) -> Any:
         # Notebooks and libraries look for such names, and would trust what a miner's object answers.
         if name.startswith("_"):
@@ -180,7 +188,17 @@ class Remote(Pickled):
                     f"{label} of {self!r} changes an argument, and the change would be lost: "
                     "submit a function that makes this call and returns the argument"
                 )
-            case (str(form), answer, list(paths), list(contents)) if form != "items" or type(answer) is list:
+            case (str(form), answer, list(paths), list(contents), *changed) if (
+                form != "items" or type(answer) is list
+            ):
+                if changed:
+                    # It may be only a cache, so the answer stands.
+                    warnings.warn(
+                        f"{label} of {self!r} changes {printable(str(changed[0])[:100])}, which your "
+                        "script and later uses may not see: keep that state in the object, or use load()",
+                        SandboxWarning,
+                        stacklevel=1,
+                    )
                 with suppress(TypeError, ValueError, OverflowError):
                     for file, (content, position) in zip(files, contents, strict=True):
                         file.seek(0)
@@ -196,7 +214,7 @@ class Remote(Pickled):
             name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
         }
         # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
-        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE, (arguments, {}), UnitFiles())
+        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE_WATCHED, (arguments, {}), UnitFiles())
         try:
             if future.exception() is None or future.record is not None:
                 print(future.log, end="")

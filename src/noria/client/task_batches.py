@@ -60,6 +60,8 @@ def batch_sizer() -> ChunkSizer:
 class BatchRunner:
     """Sends the batches of one ``parallel_config`` block. `close` leaves a borrowed executor open."""
 
+    call_some: Any = staticmethod(CALL_SOME)
+
     def __init__(self, executor: Executor | LocalExecutor, *, is_borrowed: bool = False) -> None:
         self.executor = executor
         self._is_borrowed = is_borrowed
@@ -115,8 +117,10 @@ class BatchRunner:
         (tasks,), _, unit = files.call(kinds[0], (sent,), calls=len(sent), has_future=False)
         sizer.is_single |= unit.source is not None
         _, (_, positional, named) = tasks[0]
-        files.check_lookups(first[0], kinds[0], (*positional, *named.values()), unit)
-        return self.executor._submit(_caller(first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit)
+        files.check_lookups(first[0], kinds[0], positional, named, unit)
+        return self.executor._submit(
+            _caller(self.call_some, first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit
+        )
 
     def _keys(self, tasks: Sequence[Task]) -> list[bytes]:
         """Return the key of each task's random stream."""
@@ -142,9 +146,11 @@ class BatchRunner:
             self.executor.__exit__(*sys.exc_info())
 
 
-def _caller(task: Task) -> FunctionType:
-    """Return `CALL_SOME` under the name of the task's function, for errors and receipts."""
-    caller = FunctionType(CALL_SOME.__code__, CALL_SOME.__globals__, CALL_SOME.__name__)
+def _caller(call_some: FunctionType, task: Task) -> FunctionType:
+    """Return a copy of `call_some` under the name of the task's function, for errors and receipts."""
+    caller = FunctionType(
+        call_some.__code__, CALL_SOME.__globals__, call_some.__name__, call_some.__defaults__
+    )
     caller.__qualname__ = getattr(task[0], "__name__", type(task[0]).__name__)
     return caller
 

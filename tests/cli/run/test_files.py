@@ -214,7 +214,7 @@ def test_a_script_that_exits_keeps_its_files_only_if_it_reports_success(here):
     [
         ("glob.glob('my dätä/*.txt')", "", "my dätä/tëxt 1.txt"),
         ("os.path.exists(name)", "my dätä", "my dätä"),
-        ("list((Path(__file__).parent / 'tables').rglob('*'))", "", "code/tables"),
+        ("list((Path(__file__).parent / 'tables').rglob('*'))", "", "code/tables/a"),
         ("print('my dätä')\nif __name__ == '__main__':\n    os.listdir('my dätä')", "", None),
     ],
 )

@@ -160,7 +160,8 @@ def test_submit_says_once_where_written_files_are(capsys):
     lost = Path("/tmp", os.urandom(8).hex())
     with local() as made:
         assert [made.submit(write, name).result() for name in "ab"] == ["a", "b"]
-        assert made.submit(write, lost).result() == lost
+        with pytest.warns(FileNotWritten, match="scratch space"):
+            assert made.submit(write, lost).result() == lost
     first, second = capsys.readouterr().err.splitlines()
     assert "'a' are only in future.files" in first
     assert f"'{lost}' does not exist, and lies in the call's scratch space" in second

@@ -280,7 +280,7 @@ def test_looking_for_a_file_that_stays_here_warns_once(function, arguments, file
     made = ExecutorFiles(files)
     with warnings.catch_warnings(record=True, action="always") as caught:
         for _ in range(2):
-            made.check_lookups(function, "f", arguments, made.call("f", arguments)[2])
+            made.check_lookups(function, "f", arguments, {}, made.call("f", arguments)[2])
     assert [each.category for each in caught] == [FileNotSent] * warns
 
 

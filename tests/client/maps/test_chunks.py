@@ -8,7 +8,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.client.errors import OutOfFuel
-from noria.client.maps.chunks import CALL_SOME, CHUNK_MAX, ChunkFuture, ChunkSizer, each_result
+from noria.client.maps.chunks import (
+    CALL_SOME,
+    CHUNK_MAX,
+    ChunkFuture,
+    ChunkSizer,
+    LongCallFailed,
+    UnexpectedChunk,
+    each_result,
+)
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.receipts import Status
@@ -177,3 +185,20 @@ def test_sizes_are_always_possible(notes: list[tuple[int, int, int]]) -> None:
     for calls, fuel, milliseconds in notes:
         sizer.note(calls, fuel, milliseconds)
         assert 1 <= sizer.size() <= CHUNK_MAX
+
+
+@given(position=st.integers(0, 6), zero=st.integers(0, 6))
+def test_a_long_call_that_failed_does_not_run_again(position: int, zero: int) -> None:
+    units, failure = Units(), ValueError()
+    units.started.append(5)
+    first: AnyNetworkFuture = NetworkFuture("f", lambda outcome: None)
+    first.set_exception(LongCallFailed(position, failure))
+    calls = [(int(index != zero),) for index in range(5)]
+    future = ChunkFuture(calls, lambda some, **how: units.start(some, **how) if how["is_next"] else first)
+    results, error = future.result(0)
+    if position >= len(calls):
+        assert (results, type(error), units.started) == ([], UnexpectedChunk, [5])
+        return
+    assert results == [1.0] * min(position, zero)
+    assert type(error) is ZeroDivisionError if zero < position else error is failure
+    assert max(units.started[1:], default=0) == position

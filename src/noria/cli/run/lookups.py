@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import ast
+import os
 import sys
 from collections.abc import Iterable
 from pathlib import Path
 
 from noria.cli.shared.errors import one_line
 from noria.client.files.errors import FileNotSent
-from noria.client.files.lookups import CALLS_MAX, FOLDER_MAKERS, LOOKUPS, TIMES, first_missing, surprises
+from noria.client.files.lookups import CALLS_MAX, patterns_of, surprises
+from noria.client.files.missing import Search
+from noria.client.files.sought import Sought
+from noria.client.files.survey import survey
 from noria.primitives.syntax import parse_quietly
 from noria.work.capture.scripts import Script
 from noria.work.files.source import FolderSource
@@ -22,28 +26,27 @@ class ScriptLookups:
         self._path, self._source, self._calls = path, source, 0
         self._names: set[str] = set()
         self._warned: set[type[Warning]] = set()
-        for _, text in script.sources.values():
-            if not any(word in text for word in (*LOOKUPS, *TIMES, *FOLDER_MAKERS, "tmp")):
-                continue
-            body = (each for each in parse_quietly(text).body if not _is_main_block(each))
+        self._sought = Sought()
+        for file, text in script.sources.values():
+            body = [each for each in parse_quietly(text).body if not _is_main_block(each)]
             nodes = [node for statement in body for node in ast.walk(statement)]
             names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes}
             texts = [
                 node.value for node in nodes if isinstance(node, ast.Constant) and type(node.value) is str
             ]
-            beside = [str(path.parent / each) for each in texts if each.strip("/.*")]
             self._names |= names
-            self._warn(names, texts, [*texts, *beside] if LOOKUPS & names else [])
+            self._sought.add_script(body, os.path.relpath(path.parent / file))
+            self._warn(texts)
 
     def check(self, values: Iterable[object]) -> None:
         """Check a call's arguments."""
         if self._calls < CALLS_MAX:
             self._calls += 1
-            self._warn(self._names, [], list(values))
+            self._warn(survey(None, values).strings)
 
-    def _warn(self, names: set[str], texts: list[str], values: list[object]) -> None:
-        found = surprises(names, texts, values, self._source)
-        if LOOKUPS & names and (missing := first_missing(values, self._source)):
+    def _warn(self, texts: list[str]) -> None:
+        found = surprises(self._names, texts, self._sought, self._source)
+        if missing := Search(self._source).here(patterns_of(self._sought, texts)):
             found[FileNotSent] = f"looks for files, and will not find {missing!r}: name it with --files"
         for category, text in found.items():
             if category not in self._warned:

@@ -58,6 +58,8 @@ class ExecutorFiles:
 
     Attributes
     ----------
+    lookups
+        Warns of files that calls miss.
     on_reading
         Shows the progress of hashing.
     window_max
@@ -93,7 +95,8 @@ class ExecutorFiles:
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
         self._unsaved = _Unsaved()
-        self._lookups = Lookups(keeps_tmp=keeps_tmp)
+        self.lookups = Lookups(self.output.path if self.output else None, is_native=keeps_tmp)
+        self._told: set[object] = set()
         self._least = SCRATCH
         self._empty = Snapshot([], self._base, bytes_max)
         self.snapshot()
@@ -149,7 +152,7 @@ class ExecutorFiles:
         """Prepare a call of ``submit`` like `call`, and tell the user where its files may surprise."""
         kind = kind_of(function)
         positional, named, unit = self.call(kind, positional, named, has_future=is_kept)
-        self.check_lookups(function, kind, (*positional, *named.values()), unit)
+        self.check_lookups(function, kind, positional, named, unit)
         unit.deliver = unit.deliver or self._unsaved.mention
         return (positional, named), unit
 
@@ -204,13 +207,21 @@ class ExecutorFiles:
                 self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
         deliver = self.output.write if self.output else None if has_future else self._unsaved.discard
         on_scratch = None if self._is_confidential else partial(self._scratch.add, kind)
-        return UnitFiles(source, deliver, on_scratch, calls, is_kept=has_future)
+        review = self.lookups.review_of(kind, source)
+        return UnitFiles(
+            source, deliver, on_scratch, calls, is_kept=has_future, review=review, told=self._told
+        )
 
     def check_lookups(
-        self, function: Callable[..., Any], kind: Hashable, values: Iterable[object], unit: UnitFiles
+        self,
+        function: Callable[..., Any],
+        kind: Hashable,
+        positional: Sequence[object],
+        named: Mapping[str, object],
+        unit: UnitFiles,
     ) -> None:
         """Warn if a function with these arguments would silently behave differently with its unit's files."""
-        self._lookups.check(function, kind, values, unit.source)
+        unit.review = self.lookups.check(function, kind, positional, named, unit.source)
 
     def abandon(self) -> None:
         """Let no result wait for room on the disk."""

@@ -1,34 +1,33 @@
-"""Warn if a function's use of files would silently give another result in the sandbox.
+"""Warn if a function's use of files would silently give another result in a call.
 
-`exists` and `glob` miss a file that stays on this machine, times differ, ``tmp`` is scratch space, and a
-path may get another parent.
+`exists` and `glob` miss a file that stays on this machine or that another call wrote, times differ, ``tmp``
+is scratch space, and a path may get another parent.
 """
 
 from __future__ import annotations
 
-import dis
 import glob
-import os
 import re
+import threading
 import warnings
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Set
-from contextlib import suppress
-from functools import lru_cache, partial
-from itertools import chain, islice, pairwise
-from pathlib import PurePath
-from types import CodeType, FunctionType
-from typing import Any, Final
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from types import FunctionType
+from typing import Any, Final, NamedTuple
 
 from noria.client.files.arguments import NUMBERED, paths_in
 from noria.client.files.errors import FileNotSent, FileNotWritten
-from noria.client.files.output import expanded
+from noria.client.files.missing import Search
+from noria.client.files.path_values import ANY
+from noria.client.files.sought import LOOKUPS, Sought, may_use_files
+from noria.client.files.survey import Survey, is_own, survey
+from noria.client.files.unit_files import Review
 from noria.work.files.source import FolderSource
 from noria.work.results.notices import SandboxWarning
 
-LOOKUPS: Final = frozenset(
-    ("exists", "lexists", "isfile", "is_file", "isdir", "is_dir", "glob", "iglob", "rglob", "walk", "listdir")
-)
 TIMES: Final = frozenset(
     name
     for time in ("mtime", "ctime", "atime", "birthtime")
@@ -37,69 +36,184 @@ TIMES: Final = frozenset(
 PARENTS: Final = frozenset({"parent", "parents", "parts", "dirname", "relative_to", "relpath"})
 SIBLINGS: Final = frozenset({"with_suffix", "with_name", "with_stem", "splitext"})
 FOLDER_MAKERS: Final = frozenset({"Path", "mkdir", "makedirs", "chdir", "path", "copytree", "extractall"})
+REMOVERS: Final = frozenset({"remove", "unlink", "rmtree", "rename", "replace", "move", "copy", "copyfile"})
 SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
 SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
 CALLS_MAX: Final = 16
-"""Number of a function's units that are checked."""
-FUNCTIONS_MAX: Final = 32
-MATCHES_MAX: Final = 4
-VALUES_MAX: Final = 256
-SYSTEM: Final = ("/tmp", "/dev", "/dev/null", "/", "//", ".", "..")
-"""These exist in the sandbox too, or are more likely parts of a name."""
+"""Number of a function's units that get every check. Later ones are compared with known names only."""
+WRITTEN_MAX: Final = 4096
+"""Number of the latest written files whose names are kept."""
+STAYS: Final = (
+    "looks for files, and will not find {!r}, which stays on this machine: pass it as a Path argument, or "
+    "name it in files="
+)
+WRITTEN: Final = (
+    "looks for or appends to {!r}, which another call wrote, but each call has a folder of its own: return "
+    "the data instead, or wait for that call and pass its saved file as a Path argument"
+)
+_OUTPUTS: Final[dict[Path, None]] = {}
+"""The output folders of this process. A later executor's calls may look for the files of an earlier one."""
+
+
+class _Call(NamedTuple):
+    function: Callable[..., Any]
+    positional: Sequence[object]
+    named: Mapping[str, object]
+
+    @property
+    def values(self) -> list[object]:
+        return [*self.positional, *self.named.values()]
 
 
 class Lookups:
-    """Checks the first calls of each function of one executor. Native calls keep ``tmp``."""
+    """Checks the calls of one executor, and gives each warning once for each function.
 
-    def __init__(self, *, keeps_tmp: bool = False) -> None:
-        self._keeps_tmp = keeps_tmp
+    Native calls keep ``tmp`` and the data of their packages, and report what they look for.
+
+    Attributes
+    ----------
+    packages
+        The packages that travel with their data files.
+    """
+
+    def __init__(self, output: Path | None, *, is_native: bool) -> None:
+        self.packages: Collection[str] = ()
+        self._output = output
+        self._is_native = is_native
         self._checked: Counter[Hashable] = Counter()
+        self._reviewed: Counter[Hashable] = Counter()
+        self._looking: set[Hashable] = set()
         self._warned: set[tuple[Hashable, type[Warning]]] = set()
+        self._written: dict[str, None] = {}
+        self._lock = threading.Lock()
+        if output is not None:
+            _OUTPUTS[output] = None
 
     def check(
         self,
         function: Callable[..., Any],
         kind: Hashable,
-        values: Iterable[object],
+        positional: Sequence[object],
+        named: Mapping[str, object],
         source: FolderSource | None,
-    ) -> None:
-        """Give each warning once for each `kind` of call. `values` are the call's arguments."""
-        if self._checked[kind] >= CALLS_MAX:
-            return
-        self._checked[kind] += 1
-        names, own, searched, texts = _survey(function)
-        values, is_looking = list(values), not LOOKUPS.isdisjoint(names)
-        around = names & (PARENTS | SIBLINGS if is_looking else PARENTS)
-        paths = paths_in(values) if around and source else []
-        values += own
-        found = surprises(names, texts, values, source)
-        if self._keeps_tmp:
-            found.pop(FileNotWritten, None)
+    ) -> Review:
+        """Warn of what is known before a call of this `kind` runs, and return the check for its end."""
+        name = getattr(function, "__qualname__", "the function")
+        call = _Call(function, positional, named)
+        # A library's function, such as Dask's, may bring another function of the user in each call.
+        is_carrier = type(function) is FunctionType and not is_own(function)
+        if self._checked[kind] >= CALLS_MAX and not is_carrier:
+            is_read = kind in self._looking and not self._is_native
+            return partial(self._review, name, kind, call if is_read else None, source)
+        found = survey(function, call.values)
+        if is_carrier and (helpers := list(filter(is_own, found.functions))):
+            name = helpers[0].__qualname__
+            kind = kind, *(one.__code__ for one in helpers)
+        if self._checked[kind] < CALLS_MAX:
+            self._checked[kind] += 1
+            for category, text in self._warnings(call, kind, found, source).items():
+                if self._is_first(kind, category):
+                    warnings.warn(f"{name} {text}", category, stacklevel=1)
+        is_read = kind in self._looking and not self._is_native
+        return partial(self._review, name, kind, call if is_read else None, source)
+
+    def review_of(self, kind: Hashable, source: FolderSource | None) -> Review:
+        """Return the check for the end of a call that has no function, such as a command."""
+        return partial(self._review, "the command", kind, None, source)
+
+    def _warnings(
+        self, call: _Call, kind: Hashable, found: Survey, source: FolderSource | None
+    ) -> dict[type[Warning], str]:
+        sought = self._sought(call, found)
+        if sought.patterns or sought.is_unsure:
+            self._looking.add(kind)
+        problems = surprises(found.names, [*found.texts, *found.strings], sought, source)
+        if self._is_native:
+            problems.pop(FileNotWritten, None)
+        around = found.names & (PARENTS if LOOKUPS.isdisjoint(found.names) else PARENTS | SIBLINGS)
+        paths = paths_in(call.values) if around and source else []
         if moved := next((path for path in paths if path.parts[:2] == ("/", NUMBERED)), None):
-            found[FileNotSent] = (
+            problems[FileNotSent] = (
                 f"uses {min(around)}, but gets a path as {str(moved)!r}, without its folders and neighbours: "
                 "pass a relative path below the current folder, which keeps its name"
             )
-        elif is_looking and (
-            missing := first_missing([*values, *searched], source)
-            or first_missing(_neighbours(paths, searched), source)
-        ):
-            found[FileNotSent] = (
-                f"looks for files, and will not find {missing!r}, which stays on this machine: pass it as a "
-                "Path argument, or name it in files="
-            )
-        for category, text in found.items():
-            if (kind, category) not in self._warned:
-                self._warned.add((kind, category))
-                warnings.warn(
-                    f"{getattr(function, '__qualname__', 'the function')} {text}", category, stacklevel=1
-                )
+        elif missing := Search(source).here(patterns_of(sought, [*found.strings, *found.texts]), [*_OUTPUTS]):
+            problems[FileNotSent] = STAYS.format(missing)
+        return problems
+
+    def _sought(self, call: _Call, found: Survey) -> Sought:
+        sought = Sought(lambda module: self._is_native or module.partition(".")[0] in self.packages)
+        if may_use_files(found.names):
+            sought.add_call(*call, found.functions)
+        return sought
+
+    def _review(
+        self,
+        name: str,
+        kind: Hashable,
+        call: _Call | None,
+        source: FolderSource | None,
+        own: Collection[str],
+        reported: Sequence[str],
+    ) -> str:
+        """Note a call's `own` files, and return a warning if it has missed one. `call` is read again.
+
+        The files of other calls, and the values of futures, are known only now.
+        """
+        patterns = list(reported)
+        vague: list[str] = []
+        if call is not None and (kind, FileNotSent) not in self._warned:
+            found = survey(call.function, call.values)
+            sought = self._sought(call, found)
+            patterns += patterns_of(sought, [*found.strings, *found.texts])
+            vague = sought.vague
+        with self._lock:
+            is_due = (patterns or vague) and (kind, FileNotSent) not in self._warned
+            problem = self._missed(kind, patterns, vague, source, own) if is_due else ""
+            self._written.update(dict.fromkeys(own))
+            for oldest in list(islice(self._written, max(0, len(self._written) - WRITTEN_MAX))):
+                del self._written[oldest]
+        return f"{name} {problem}" if problem and self._is_first(kind, FileNotSent) else ""
+
+    def _missed(
+        self,
+        kind: Hashable,
+        patterns: list[str],
+        vague: list[str],
+        source: FolderSource | None,
+        own: Collection[str],
+    ) -> str:
+        self._reviewed[kind] += 1
+        search = Search(source, may_list=self._reviewed[kind] <= CALLS_MAX)
+        if missing := search.among([*patterns, *vague], self._written, own):
+            return WRITTEN.format(missing)
+        outputs = list(_OUTPUTS)
+        for folder in outputs:
+            is_near = folder == self._output or folder.is_relative_to(Path.cwd())
+            if is_near and (missing := search.saved([*patterns, *vague], folder, own)):
+                return WRITTEN.format(missing)
+        missing = search.here(patterns, outputs)
+        return missing and STAYS.format(missing)
+
+    def _is_first(self, kind: Hashable, category: type[Warning]) -> bool:
+        is_first = (kind, category) not in self._warned
+        self._warned.add((kind, category))
+        return is_first
+
+
+def patterns_of(sought: Sought, texts: Iterable[str]) -> list[str]:
+    """Return the patterns that code looks for. Any of the `texts` may be a path that it was unsure of."""
+    if not sought.is_unsure:
+        return sought.patterns
+    # A bare pattern usually belongs to another folder than the current one.
+    guesses = (one if "/" in one and not one.startswith("*") else glob.escape(one) for one in texts)
+    return [*sought.patterns, *guesses]
 
 
 def surprises(
-    names: Set[str], texts: Iterable[str], values: Iterable[object], source: FolderSource | None
+    names: Set[str], texts: Iterable[str], sought: Sought, source: FolderSource | None
 ) -> dict[type[Warning], str]:
-    """Say what silently differs for code with these names and texts, given its values and its folder."""
+    """Say what silently differs for code with these names, texts and paths, given its folder."""
     found: dict[type[Warning], str] = {}
     if (used := TIMES & names) and source and any(entry.path[-1] != "/" for entry in source.folder.entries):
         found[SandboxWarning] = (
@@ -108,95 +222,11 @@ def surprises(
         )
     # A bare `tmp` is more often the name of a column or a variable.
     pattern = SCRATCH_PATH if FOLDER_MAKERS.isdisjoint(names) else SCRATCH_NAME
-    if path := next(filter(pattern.match, chain(texts, _names(list(values)))), ""):
+    unread = sought.written - sought.read if REMOVERS.isdisjoint(names) else ()
+    left = sorted(path.replace(ANY, "*") for path in unread if path.startswith("/tmp/"))
+    if path := next(filter(pattern.match, texts), left[0] if left else ""):
         found[FileNotWritten] = (
             f"names {path[:200]!r}, but tmp is a call's scratch space, so files written there are discarded: "
             "use another folder for results, and tempfile for temporary files"
         )
     return found
-
-
-def first_missing(values: Iterable[object], source: FolderSource | None) -> str:
-    """Return a local file that one of the values names and that the folder lacks; otherwise nothing."""
-    return next(filter(None, (_missing(name, source) for name in _names(list(values)))), "")
-
-
-def _neighbours(paths: Iterable[PurePath], texts: list[str]) -> Iterator[str]:
-    """Yield the names that code with these texts may form beside the paths."""
-    for path in islice(paths, MATCHES_MAX):
-        for text in texts:
-            yield from (f"{path.parent}/{text}", f"{path.parent}/{path.stem}{text}")
-
-
-def _survey(function: object) -> tuple[set[str], list[object], list[str], list[str]]:
-    """Survey a function and its helpers in the same module.
-
-    Return their names, the values that they use, the texts of those that look for files, and all texts.
-    """
-    values: list[object] = []
-    while isinstance(function, partial):
-        values += *function.args, *function.keywords.values()
-        function = function.func
-    function = getattr(function, "__func__", function)
-    functions = [function] if isinstance(function, FunctionType) else []
-    all_names: set[str] = set()
-    searched: list[str] = []
-    all_texts: list[str] = []
-    for each in islice(functions, FUNCTIONS_MAX):
-        names, texts = _uses(each.__code__)
-        # `__file__` and its like have other values in the sandbox.
-        used = [each.__globals__.get(name) for name in names if not name.startswith("__")]
-        for cell in each.__closure__ or ():
-            with suppress(ValueError):
-                used.append(cell.cell_contents)
-        used += *(each.__defaults__ or ()), *(each.__kwdefaults__ or {}).values()
-        helpers = (one for one in used if type(one) is FunctionType and one.__globals__ is each.__globals__)
-        functions += [one for one in helpers if one not in functions]
-        values += used
-        all_names.update(names)
-        all_texts += texts
-        if not LOOKUPS.isdisjoint(names):
-            searched += texts
-    return all_names, values, searched, all_texts
-
-
-@lru_cache(1024)
-def _uses(code: CodeType) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the names and the texts in a function and in those that it defines."""
-    names, texts = code.co_names, tuple(value for value in code.co_consts if type(value) is str)
-    if "parent" in names and "mkdir" in names:
-        # Creating the folder of an output does not depend on its name.
-        pairs = pairwise(step.argval for step in dis.get_instructions(code))
-        if all(after == "mkdir" for name, after in pairs if type(name) is str and name == "parent"):
-            names = tuple(name for name in names if name != "parent")
-    for inner in map(_uses, (value for value in code.co_consts if isinstance(value, CodeType))):
-        names, texts = names + inner[0], texts + inner[1]
-    return names, texts
-
-
-def _names(values: list[object]) -> Iterator[str]:
-    """Yield the texts and paths among the values, also inside containers and the user's settings objects."""
-    for value in islice(values, VALUES_MAX):
-        if isinstance(value, str | PurePath):
-            yield str(value)
-        elif isinstance(value, list | tuple | dict):
-            values += islice(value.values() if isinstance(value, dict) else value, CALLS_MAX)
-        elif hasattr(type(value), "__dataclass_fields__") or type(value).__name__.endswith("Namespace"):
-            values += getattr(value, "__dict__", {}).values()
-
-
-def _missing(name: str, source: FolderSource | None) -> str:
-    """Return a local file that a name or pattern stands for, if the folder lacks it."""
-    if not 0 < len(name) < 1024 or "\0" in name or name in SYSTEM or name.count("*") > 3:
-        return ""
-    with suppress(OSError, ValueError):
-        # A bare pattern usually belongs to another folder than the current one.
-        is_pattern = "*" in name and "/" in name and not name.startswith("*")
-        name = expanded(name) if name != "~" else name
-        matches = glob.iglob(name) if is_pattern else [name] * os.path.lexists(name)  # noqa: PTH207
-        for found in islice(matches, MATCHES_MAX):
-            wanted = os.path.normpath(found)
-            paths = (entry.path for entry in source.folder.entries) if source else ()
-            if wanted != "." and not any(path == wanted or path.startswith(f"{wanted}/") for path in paths):
-                return found
-    return ""

@@ -70,7 +70,7 @@ class MapFiles:
         if isinstance(own, Exception):
             raise own
         unit = self._files.unit(self._kind, *own, len(calls), has_future=False)
-        self._files.check_lookups(self._function, self._kind, calls[0], unit)
+        self._files.check_lookups(self._function, self._kind, calls[0], {}, unit)
         return unit
 
     @property

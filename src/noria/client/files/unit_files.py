@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
-from noria.client.files.errors import FileChanged, NeedsOwnUnit
+from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.output import Content
+from noria.client.job.warnings import warn_of_job
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
@@ -17,6 +18,8 @@ from noria.work.results.decode import MalformedResult, file_error, has_exited, h
 from noria.work.workers import Outcome
 
 T = TypeVar("T")
+Review: TypeAlias = Callable[[Collection[str], Sequence[str]], str]
+"""Gets the names of a call's new files and the patterns that it has reported. Returns a warning, if any."""
 
 SCRATCH: Final = FolderSource(EMPTY_FOLDER, {})
 
@@ -43,6 +46,10 @@ class UnitFiles:
         The classes that were sent with the call.
     first_error
         The error of an attempt without a folder whose calls run again.
+    review
+        Says whether the call has missed a file.
+    told
+        The topics of the executor's earlier warnings about lost files.
     """
 
     source: FolderSource | None = None
@@ -54,6 +61,8 @@ class UnitFiles:
     classes: Mapping[str, type] = field(default_factory=dict)
     first_error: str = ""
     returned: dict[str, bytes] = field(default_factory=dict)
+    review: Review | None = None
+    told: set[object] = field(default_factory=set)
 
     def catch_up(self, *, has_folder: bool) -> None:
         """Start with scratch space if its function has come to need it while the call waited for futures."""
@@ -82,7 +91,9 @@ class UnitFiles:
         if self.source is None:
             if self.first_error:
                 raise NeedsOwnUnit
-            return decode(outcome)
+            result = decode(outcome)
+            self.hand_over({}, unit)
+            return result
         # The future may live long, and a folder's list of chunks is large.
         self.source = SCRATCH
         outcome, files = self.split(outcome)
@@ -92,9 +103,18 @@ class UnitFiles:
         result = decode(outcome)
         if self.is_kept:
             self.returned = files
+        self.hand_over(files, unit)
+        return result
+
+    def hand_over(self, files: Mapping[str, Content], unit: bytes, reported: Sequence[str] = ()) -> None:
+        """Deliver a call's files, and warn if it has looked in vain for a file that the script has."""
+        warning = self.review(files if self.deliver else (), reported) if self.review else ""
+        # It holds the call's arguments.
+        self.review = None
         if files and self.deliver is not None:
             self.deliver(files, unit)
-        return result
+        if warning:
+            warn_of_job(warning, FileNotSent)
 
     def for_rerun(self) -> UnitFiles:
         """Return the files of this attempt's rerun after an audit, which gets no second attempt."""

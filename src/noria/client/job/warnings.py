@@ -44,7 +44,7 @@ class UnitsWithoutWeight(UserWarning):
 
 
 class CallRetried(UserWarning):
-    """A paid attempt ran out of fuel, and the call runs again with a higher limit."""
+    """A long, paid attempt is repeated: it ran out of fuel, or raised among the short calls of a map."""
 
 
 class BudgetExceedsCover(UserWarning):

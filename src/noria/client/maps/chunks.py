@@ -140,12 +140,21 @@ class StartUnit(Protocol):
         ...
 
 
+class LongCallFailed(Exception):
+    """A unit ended with the `error` of its call at `position`. The short calls before it gave no results."""
+
+    def __init__(self, position: int, error: Exception) -> None:
+        super().__init__(position, error)
+        self.position = position
+        self.error = error
+
+
 class ChunkFuture(Future[Chunk]):
     """Runs calls in one unit, and splits them if they fail together.
 
     For example, it splits calls whose arguments or results are too large. A call that raises is rerun alone,
-    so that it has its own exception, log and traceback. If the calls run out of fuel, one of them fails.
-    Calls that need a folder run one by one.
+    so that it has its own exception, log and traceback. After `LongCallFailed`, the earlier calls run again
+    instead. If the calls run out of fuel, one of them fails. Calls that need a folder run one by one.
 
     Parameters
     ----------
@@ -181,6 +190,8 @@ class ChunkFuture(Future[Chunk]):
         self._has_begun = False
         self._exhausted: OutOfFuel | None = None
         """The error of a chunk that ran out of fuel, kept while searching for the responsible call."""
+        self._last_error: Exception | None = None
+        """The error of the call that follows the remaining ones."""
         self._next()
 
     def cancel(self) -> bool:
@@ -205,7 +216,7 @@ class ChunkFuture(Future[Chunk]):
                 self._end_cancelled()
                 return
             if not self._left:
-                self._end(None)
+                self._end(self._last_error)
                 return
             calls, parts = self._left.pop(0), 2
             self._on_position(len(self._results))
@@ -261,7 +272,13 @@ class ChunkFuture(Future[Chunk]):
             self._split(calls, len(calls))
             return
         self._note(len(calls), inner)
-        if isinstance(error, OutOfFuel) and len(calls) == 1:
+        if isinstance(error, LongCallFailed) and error.position >= len(calls):
+            self._end(UnexpectedChunk(f"a unit of {len(calls)} calls blames its call {error.position}"))
+        elif isinstance(error, LongCallFailed):
+            self._last_error = error.error
+            self._left = [calls[: error.position]] if error.position else []
+            self._next()
+        elif isinstance(error, OutOfFuel) and len(calls) == 1:
             # After a search, report the chunk's larger fuel, which is already paid for.
             self._end(max(error, self._exhausted or error, key=lambda each: each.fuel))
         elif self._may_split(calls) and isinstance(error, UnitFailed | UnencodableValue):

@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from noria.client.base_executor import BaseExecutor
 from noria.client.calls import PreparedFunction
 from noria.client.files.map_files import MapFiles
 from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
+from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.labels import chunk_label
-from noria.client.maps.chunks import Arguments, ChunkFuture, ChunkSizer
+from noria.client.maps.chunks import FUEL_PER_SECOND, Arguments, ChunkFuture, ChunkSizer
 from noria.client.maps.mapping import Group
 from noria.client.network_futures import AnyNetworkFuture
+
+REPEATED: Final = (
+    "a long call of {} raised among short ones, so it runs again for its exception, and you pay for both "
+    "runs. Set chunksize=1 to avoid this"
+)
 
 
 class MapChunks:
@@ -68,3 +76,12 @@ class MapChunks:
         if (settled := unit.settled) is not None:
             slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
             self.sizer.note(calls, settled.fuel, slowest)
+            if settled.fuel > self.sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
+                # As an error, the warning would leave the chunk without an end.
+                with suppress(Warning):
+                    warn_of_job(REPEATED.format(self._function.name), CallRetried)
+
+
+def _has_raised(unit: AnyNetworkFuture) -> bool:
+    """Return whether a chunk ended at a call that raised. The pinned code does not return that exception."""
+    return unit.exception() is None and bool(unit.result()[1])

@@ -35,7 +35,7 @@ from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.client.labels import call_label, chunk_label
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import CALL_SOME, ChunkFuture, ChunkSizer, each_result
+from noria.client.maps.chunks import ChunkFuture, ChunkSizer, each_result
 from noria.client.maps.mapping import Group, check_arguments
 from noria.client.network_executor import CALLS_AT_ONCE
 from noria.client.network_futures import AnyNetworkFuture
@@ -54,6 +54,7 @@ from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.requirements import Packages, Requirements
 from noria.native.client.thread import NativeJobThread
 from noria.native.kit.calls import call_apart, call_seeded
+from noria.native.kit.chunks import call_some
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.functions import Arguments
@@ -300,7 +301,7 @@ class NativeExecutor(futures.Executor):
         everything = [] if is_lazy else list(items)
         name, kind, streams, counter = name_of(fn), kind_of(fn), self._streams, self._calls.counter
         target = partial(call_seeded, fn) if streams.is_seeded else fn
-        function = self._prepare(target if chunksize else partial(call_apart, CALL_SOME, target))
+        function = self._prepare(target if chunksize else partial(call_apart, call_some, target))
         key = streams.next_key(b"map " + name.encode()) if streams.is_seeded else b""
         files = MapFiles(self._files, fn, kind, items if is_lazy else everything)
         counter.expect(len(everything))

@@ -14,14 +14,17 @@ from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.output import OutputFolder, Streamed, saved_names
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import warn_of_job
+from noria.client.maps.chunks import LongCallFailed
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.calls import Call
+from noria.native.client import reports
 from noria.native.client.result import NativeResult
-from noria.native.jail.worker import ESCAPE, LOST
+from noria.native.jail.worker import ESCAPE
 from noria.native.outputs import split_output
-from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.manifest import EMPTY_FOLDER, Entry
 from noria.work.files.source import FolderSource
+from noria.work.guest.kinds import UnencodableValue
 from noria.work.receipts import Status
 from noria.work.results.decode import MalformedResult, printable
 from noria.work.workers import Outcome
@@ -30,7 +33,9 @@ T = TypeVar("T")
 
 REASON_BYTES: Final = 300
 ESCAPED: Final = re.compile(rf"\A{ESCAPE}(?=(tmp|dev)(/|\Z))")
-LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})\n\Z")
+QUOTED: Final = re.compile(r"'.*'")
+HEAD_START: Final = 0.02
+"""The share of its time limit that a call may lose to the earlier calls of its unit."""
 FAILURES: Final = {
     Status.OUT_OF_FUEL: "{name} reached its time limit of {seconds:,} s: raise time_limit (--time-limit)",
     Status.MEMORY_LIMIT: "{name} was ended, because {reason}: raise memory (--memory)",
@@ -91,14 +96,18 @@ class NativeFuture(NetworkFuture[T]):
         self, decode: Callable[[bytes], T], call: Call, files: UnitFiles, may_split: bool, outcome: Outcome
     ) -> T:
         self._is_kept = False
+        self._log = reports.without_reports(outcome.log)
+        last = reports.last_call(outcome.log) if may_split else None
         if outcome.status != Status.OK:
-            if may_split:
+            is_own_fault = last is not None and _is_own_fault(outcome.status, last[1] / call.seconds)
+            if may_split and not is_own_fault:
                 # Halving the chunk would pay for the failing call a dozen times.
                 raise NeedsOwnUnit
             reason = printable(outcome.output[:REASON_BYTES].decode(errors="replace"))
             words = FAILURES.get(outcome.status, "{name} failed: {reason}")
             message = words.format(name=self._name, reason=reason, seconds=call.seconds)
-            raise failure(self._name, outcome.status, outcome.fuel, 0, outcome.log, message=message)
+            failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
+            raise failed if last is None else LongCallFailed(last[0], failed)
         stdout, folder = split_output(outcome.output)
         entries = [entry for entry in folder.entries if not entry.path.endswith("/")]
         if entries and files.on_scratch is not None:
@@ -106,23 +115,41 @@ class NativeFuture(NetworkFuture[T]):
         if entries and files.calls > 1:
             # A call must not see the files of its neighbours.
             raise NeedsOwnUnit
-        value, result = decode(stdout), self._known()
-        if entries and files.deliver is not None:
-            assert isinstance(result, NativeResult)
-            read = (result.files or FolderSource(EMPTY_FOLDER, {})).read
-            streams = {
-                ESCAPED.sub("", each.path): Streamed(each.size, partial(map, read, each.chunks))
-                for each in entries
-            }
-            try:
-                files.deliver(streams, result.unit_id)
-            except (OSError, MalformedResult) as error:
-                self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
+        try:
+            value = decode(stdout)
+        except Exception as error:
+            # Any call of the unit may have returned a value without an encoding.
+            if last is None or isinstance(error, UnencodableValue):
                 raise
-            self._saved = saved_names(streams)
-        if lost := LOSS.search(outcome.log.decode(errors="replace")):
-            warn_of_job(f"files of {self._name} may be incomplete: {printable(lost[1])}", FileNotWritten)
+            raise LongCallFailed(last[0], error.with_traceback(None)) from None
+        self._save(entries, call, files, reports.sought(outcome.log, call.command))
+        for loss in reports.losses(outcome.log):
+            if (topic := (self._name, QUOTED.sub("", loss))) not in files.told:
+                files.told.add(topic)
+                warn_of_job(f"files of {self._name} may be incomplete: {printable(loss)}", FileNotWritten)
         return value
+
+    def _save(self, entries: list[Entry], call: Call, files: UnitFiles, sought: list[str]) -> None:
+        result = self._known()
+        assert isinstance(result, NativeResult)
+        read = (result.files or FolderSource(EMPTY_FOLDER, {})).read
+        streams = {
+            ESCAPED.sub("", each.path): Streamed(each.size, partial(map, read, each.chunks))
+            for each in entries
+        }
+        if files.deliver is not None:
+            self._saved = saved_names(streams)
+        try:
+            files.hand_over(streams, result.unit_id, sought)
+        except (OSError, MalformedResult) as error:
+            self._saved = {}
+            self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
+            raise
+
+
+def _is_own_fault(status: Status, late: float) -> bool:
+    """Return whether a unit's last call would fail alone too. It began `late`, a share of its limit."""
+    return status != Status.OUTPUT_LIMIT and (status != Status.OUT_OF_FUEL or late <= HEAD_START)
 
 
 class _Files(UserDict[str, Any]):

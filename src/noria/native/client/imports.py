@@ -22,7 +22,7 @@ from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
 
 from noria.client.files.errors import FileNotSent
-from noria.client.files.lookups import LOOKUPS
+from noria.client.files.sought import LOOKUPS
 from noria.native.client.requirements import Origin, Packages, Requirements, places
 from noria.native.kit.modules import Source
 from noria.work.capture.origins import CannotTravel

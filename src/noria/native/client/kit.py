@@ -12,8 +12,8 @@ from typing import Any, Final
 PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
-    "noria.native.kit": "calls modules references results runner",
-    "noria.work": "object_guest restore_guest results_guest science_forms",
+    "noria.native.kit": "calls chunks lookups modules references results runner",
+    "noria.work": "object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"

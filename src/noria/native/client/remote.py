@@ -7,17 +7,19 @@ import os
 import shutil
 import tempfile
 import threading
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.errors import ProgramFailed
 from noria.client.remote import Remote
 from noria.native.calls import Call
+from noria.native.client.reports import without_reports
 from noria.work.capture.pickled import Pickle
 from noria.work.receipts import Status
 from noria.work.restore_guest import use_object
 from noria.work.results.decode import printable
+from noria.work.watch_guest import use_watched
 
 if TYPE_CHECKING:
     from noria.native.machine import Machine, MachineSettings
@@ -42,7 +44,7 @@ class NativeRemote(Remote):
         from noria.native.client.functions import NativeFunction
         from noria.native.outputs import split_output
 
-        use = NativeFunction(use_object).call(arguments)
+        use = NativeFunction(partial(use_watched, use_object)).call(arguments)
         with _LOCK:
             machine, settings = _machine(os.getpid())
             call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python)
@@ -52,7 +54,7 @@ class NativeRemote(Remote):
             finally:
                 run.stop()
                 (settings.folder / "spool").unlink(missing_ok=True)
-        print(log := printable(ended.log.decode(errors="replace")), end="")
+        print(log := printable(without_reports(ended.log).decode(errors="replace")), end="")
         if ended.status != Status.OK:
             reason = printable(ended.output.decode(errors="replace"))
             raise ProgramFailed(f"{self!r} ended its jail: {reason}", repr(self), ended.status, 0, log)

@@ -17,6 +17,7 @@ import importlib
 import io
 import json
 import os
+import re
 import resource
 import select
 import signal
@@ -30,7 +31,7 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, suppress
 from itertools import islice
-from typing import NoReturn
+from typing import Any, NoReturn
 
 FRAME = struct.Struct("<BI")
 ORDER, STARTED, STDOUT, LOG, ENDED, FILE, CHUNK, DONE = range(8)
@@ -44,8 +45,13 @@ WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
 ESCAPE = "noria-escaped-"
 """Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
 LOST = "noria: incomplete files: "
-"""Begins the last line of a log if a link does not return, or a process was ended while it wrote."""
+"""Begins a line at the end of a log if a file does not return, or something was ended before its time."""
 RUNNER = "--runner"
+GRACE_SECONDS = 1.0
+"""How long a call's last tasks and processes may take to end. Helpers of libraries end with their pipes."""
+SCRATCH_FOLDERS_MAX = 200
+CACHES = re.compile(r"(?i)^\.|^r?tmp\w{6,10}\b|cache|noria|lock$|^(joblib|blender|torch)_|^quit\.blend$")
+"""The names of what libraries leave in scratch space. The jail's user is ``noria``."""
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
 
@@ -149,16 +155,81 @@ def open_files(process: str) -> Iterator[tuple[int, str]]:
                     yield int(number), path[len(WORK) + 1 :]
 
 
-def wind_up() -> bool:
-    """End like a script if the call has left a thread or an open file, and return whether it has.
+def scratch_files(mounts: Collection[str]) -> Iterator[tuple[str, int, int]]:
+    """Yield the path, size and time of each file outside the working folder that may be a result.
+
+    Temporary files and folders do not count. Only their owner may read those of `tempfile` and its like.
+    """
+    pending = [HOME, "/dev/shm", "/tmp"]
+    for folder in islice(pending, SCRATCH_FOLDERS_MAX):
+        with suppress(OSError), os.scandir(folder) as entries:
+            for entry in islice(entries, SCRATCH_FOLDERS_MAX):
+                found = entry.stat(follow_symlinks=False)
+                is_mount = folder == "/tmp" and entry.name in mounts
+                if is_mount or CACHES.search(entry.name) or not found.st_mode & stat.S_IRGRP:
+                    continue
+                if stat.S_ISDIR(found.st_mode):
+                    pending.append(entry.path)
+                elif stat.S_ISREG(found.st_mode) and found.st_size:
+                    yield entry.path, found.st_size, found.st_mtime_ns
+
+
+def other_processes() -> dict[int, str]:
+    """Return the names of the living processes beside the worker."""
+    found = {}
+    for process in {int(name) for name in os.listdir("/proc") if name.isdigit()} - {1}:
+        with suppress(OSError), open(f"/proc/{process}/stat", "rb") as status:
+            name, _, state = status.read().partition(b"(")[2].rpartition(b") ")
+            with open(f"/proc/{process}/cmdline", "rb") as words:
+                # The tracker of `multiprocessing` or of loky writes no files.
+                if state[:1] not in b"ZX" and b"resource_tracker" not in words.read(4096):
+                    found[process] = os.fsdecode(name)
+    return found
+
+
+def unfinished_work(earlier: Collection[threading.Thread]) -> str:
+    """Describe a task or a new thread of the user's that still runs, although nothing waits for it."""
+    queues = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", {})
+    libraries = ("<frozen", "/packages/", f"{sys.base_prefix}/lib")
+    for thread in threading.enumerate()[1:]:
+        stack = {}
+        frame = sys._current_frames().get(thread.ident or 0)
+        while frame is not None:
+            stack[frame.f_code.co_qualname] = frame
+            frame = frame.f_back
+        collector = stack.get("Pool._handle_results")
+        is_queued = thread in queues and not queues[thread].empty()
+        if is_queued or "_WorkItem.run" in stack or (collector and collector.f_locals.get("cache")):
+            return "a task of a pool"
+        codes = [getattr(getattr(thread, "_target", None), "__code__", None)]
+        codes += [one.f_code for one in stack.values()]
+        own = [code.co_name for code in codes if code and not code.co_filename.startswith(libraries)]
+        if own and thread.daemon and thread not in earlier and "Queue.get" not in stack:
+            return f"the daemon thread {own[0][:60]!r}"
+    return ""
+
+
+def wind_up(earlier: Collection[threading.Thread]) -> bool:
+    """End like a script if the call has left a thread, a process or an open file, and return whether it has.
 
     The runner cannot serve another call then: a log handler, for example, would write to a deleted file.
+    `earlier` are the threads from before the call.
     """
     idle = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", ())
     has_thread = any(not (one.daemon or one in idle) for one in threading.enumerate()[1:])
-    if not has_thread and not any(open_files("self")):
+    waits = has_thread or any(open_files("self"))
+    if waits:
+        vars(threading)["_shutdown"]()
+    end = time.monotonic() + GRACE_SECONDS
+    while (unfinished := unfinished_work(earlier)) and time.monotonic() < end:
+        time.sleep(0.005)
+    if unfinished:
+        os.write(2, f"\n{LOST}{unfinished} still ran, and was ended: wait for it in the call\n".encode())
+    children: set[Any] = getattr(sys.modules.get("multiprocessing.process"), "_children", set())
+    if not (waits or unfinished or children):
         return False
-    vars(threading)["_shutdown"]()
+    # `multiprocessing` would end these silently, or wait for ever. The worker deals with them.
+    children -= {child for child in children if child.daemon or not waits}
     atexit._run_exitfuncs()
     numbers, files = dict(open_files("self")), []
     for one in gc.get_objects():
@@ -172,6 +243,12 @@ def wind_up() -> bool:
     return True
 
 
+def cpu_count() -> int:
+    """Return the call's cores, as `os.cpu_count` does from Python 3.13 on."""
+    count = os.environ.get("PYTHON_CPU_COUNT", "")
+    return int(count) if count.isdecimal() and int(count) else len(os.sched_getaffinity(0))
+
+
 def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None:
     """Be the runner: answer each payload with its stdout on `pipe`, and then with one byte on `channel`."""
     runner = os.getpid()
@@ -183,12 +260,16 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     main, flush = importlib.import_module("noria_kit").main, ctypes.CDLL(None).fflush
     streams = sys.stdout, sys.stderr
+    if sys.version_info < (3, 13):
+        cpu_count.__module__ = "os"
+        os.cpu_count = cpu_count
     with open(pipe, "wb") as stream:
         while True:
             length = int.from_bytes(receive(channel, 8), "little")
             os.chdir(WORK)
+            threads = threading.enumerate()
             stdout, has_succeeded = main(receive(channel, length))
-            is_spent = os.getpid() == runner and wind_up()
+            is_spent = os.getpid() == runner and wind_up(threads)
             for printed in sys.stdout, sys.stderr, *streams:
                 with suppress(Exception):
                     printed.flush()
@@ -218,6 +299,7 @@ class Worker:
         self.pipes = ExitStack()
         self.cores: list[int] = []
         self.lost: list[str] = []
+        self.scratch: set[tuple[str, int, int]] = set()
         # The handler does nothing, but each signal leaves a byte in the pipe.
         self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -231,7 +313,7 @@ class Worker:
             link_files()
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
-                self.halt(may_keep_runner=False)
+                self.halt(may_keep_runner=False, has_succeeded=False)
             send(self.node, STARTED)
             if self.child:
                 os.kill(self.child, signal.SIGCONT)
@@ -244,6 +326,7 @@ class Worker:
             paths = sorted(
                 islice(new_files(self.lost), FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped
             )
+            self.check_scratch(paths)
             if self.lost and code == SUCCEEDED:
                 send(self.node, LOG, f"\n{LOST}{min(self.lost)[:300]}\n".encode())
             self.lost.clear()
@@ -253,6 +336,21 @@ class Worker:
             for folder in WORK, "/tmp", "/dev/shm":
                 empty(folder, self.mounts if folder == "/tmp" else ())
             send(self.node, DONE)
+
+    def check_scratch(self, paths: list[str]) -> None:
+        """Note a new file outside the working folder, unless one of `paths` is a link to it or its copy."""
+        before = self.scratch
+        self.scratch = set(scratch_files(self.mounts))
+        if not (new := self.scratch - before):
+            return
+        files = (os.path.realpath(path) for path in paths if not path.endswith("/"))
+        returned = {(os.path.basename(path), os.path.getsize(path)) for path in files}
+        for path, size, _ in new:
+            if (os.path.basename(path), size) not in returned:
+                shown = path.replace(HOME, "~", 1)[:150]
+                self.lost.append(
+                    f"{shown!r} is discarded: write results to the working folder, or use tempfile"
+                )
 
     def pin(self, cores: list[int]) -> None:
         """Move the worker and the runner's threads to these cores."""
@@ -339,7 +437,8 @@ class Worker:
                 elif code is None:
                     code = self.reap() if source == self.exits else SUCCEEDED if data[0] & 1 else RAISED
                     if code is not None:
-                        self.halt(may_keep_runner=source != self.exits and data[0] < 2)
+                        may_keep_runner = source != self.exits and data[0] < 2
+                        self.halt(may_keep_runner, has_succeeded=code in (0, SUCCEEDED))
             # However much a call prints, the node gets little.
             if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
                 send(self.node, LOG, log)
@@ -354,20 +453,39 @@ class Worker:
                 return os.waitstatus_to_exitcode(ended[1])
         return None
 
-    def halt(self, may_keep_runner: bool) -> None:
+    def halt(self, may_keep_runner: bool, has_succeeded: bool) -> None:
         """Stop the runner if it is alone. Otherwise kill it too, because it may rely on the others."""
         if may_keep_runner:
             os.kill(self.child, signal.SIGSTOP)
             is_stopped = os.WIFSTOPPED(os.waitpid(self.child, os.WUNTRACED)[1])
             if is_stopped and sum(name.isdigit() for name in os.listdir("/proc")) == 2:
                 return
-        for process in set(filter(str.isdigit, os.listdir("/proc"))) - {"1", str(self.child)}:
-            self.lost += [f"a process still had {name!r} open" for _, name in open_files(process)]
+        if has_succeeded:
+            self.wait_for_others()
         self.child = 0
         with suppress(ProcessLookupError, ChildProcessError):
             os.kill(-1, signal.SIGKILL)
             while True:
                 os.wait()
+
+    def wait_for_others(self) -> None:
+        """End the runner, give the other processes a moment to end, and note those that do not succeed."""
+        names = other_processes()
+        if names.pop(self.child, None) is not None:
+            os.kill(self.child, signal.SIGKILL)
+        end = time.monotonic() + GRACE_SECONDS * bool(names)
+        while (left := other_processes()) and time.monotonic() < end:
+            time.sleep(0.005)
+        left.pop(self.child, None)
+        for process, name in left.items():
+            self.lost += [f"a process still had {path!r} open" for _, path in open_files(str(process))]
+            self.lost.append(f"the process {name!r} still ran, and was ended: wait for it in the call")
+        for process in names.keys() - left:
+            with suppress(ChildProcessError):
+                if os.waitpid(process, os.WNOHANG)[1]:
+                    self.lost.append(
+                        f"the process {names[process]!r} failed after the call: wait for it there"
+                    )
 
     def send_file(self, path: str) -> None:
         """Send a file's size and name, and then its chunks."""
@@ -382,6 +500,7 @@ class Worker:
 def main(descriptor: str, tasks: str, *packages: str) -> None:
     """Give the node the folders in which it measures the jail, and serve it."""
     node = socket.socket(fileno=int(descriptor))
+    os.umask(0o022)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError):  # The limit is lower already.
         resource.setrlimit(resource.RLIMIT_NPROC, (int(tasks), int(tasks)))

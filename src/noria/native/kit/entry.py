@@ -10,7 +10,9 @@ from typing import Any
 
 def main(rest: bytes) -> tuple[bytes, bool]:
     """Return a unit's stdout, and whether its function has returned."""
-    outcome: tuple[bytes, bool] = _runner().main(rest)
+    runner = _runner()
+    with importlib.import_module("noria.native.kit.lookups").reported():
+        outcome: tuple[bytes, bool] = runner.main(rest)
     return outcome
 
 

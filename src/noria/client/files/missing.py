@@ -1,0 +1,122 @@
+"""Match glob patterns against the files that a call does not get. A miner may have chosen the patterns."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from functools import cached_property
+from itertools import islice
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from noria.client.files.output import expanded
+from noria.work.files.source import FolderSource
+
+SYSTEM: Final = re.compile(r"/+((usr|s?bin|lib\d*|proc|sys|dev|\.noria)(/|\Z)|(tmp/?)?[*/]*\Z)|[./]*\Z")
+"""Calls have their own, or the text is more likely a part of a name."""
+WILD: Final = re.compile(r"[*?[]")
+CODE: Final = (".py", ".pyc", ".ipynb", "__pycache__")
+"""A listing has these in any project, so only a pattern with such an end asks for them."""
+ENTRIES_MAX: Final = 20_000
+"""Number of names that one search reads from the disk."""
+PARTS_MAX: Final = 32
+
+
+class Search:
+    """Searches for files that a call's folder lacks. Unless `may_list`, it reads no folder of the disk."""
+
+    def __init__(self, source: FolderSource | None, *, may_list: bool = True) -> None:
+        self._source = source
+        self._entries_left = ENTRIES_MAX * may_list
+
+    def here(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> str:
+        """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
+        for pattern in _usable(patterns):
+            whole = expanded(pattern)
+            root = "/" if whole.startswith("/") else ""
+            for path in self._matches(root, _parts(whole), skipped):
+                if path not in self._sent:
+                    return path
+        return ""
+
+    def saved(self, patterns: Iterable[str], folder: Path, own: Collection[str]) -> str:
+        """Return a missing file that calls have saved in an output folder. See `among`."""
+        for pattern in _usable(patterns):
+            if not pattern.startswith(("/", "~", "..")):
+                paths = filter(os.path.isfile, self._matches(f"{folder}/", _parts(pattern), ()))
+                names = (path.removeprefix(f"{folder}/") for path in paths)
+                if found := self._first(names, pattern, own):
+                    return found
+        return ""
+
+    def among(self, patterns: Iterable[str], names: Collection[str], own: Collection[str]) -> str:
+        """Return a missing file among these. A listing does not miss the `own` files of the call."""
+        for pattern in _usable(patterns):
+            parts = _parts(pattern)
+            candidates = names if WILD.search(pattern) else [pattern] * (pattern in names)
+            matches = (name for name in candidates if _fits(name.split("/"), parts))
+            if not pattern.startswith("/") and (found := self._first(matches, pattern, own)):
+                return found
+        return ""
+
+    def _first(self, names: Iterable[str], pattern: str, own: Collection[str]) -> str:
+        seen = own if WILD.search(pattern) else ()
+        return next((name for name in names if name not in seen and name not in self._sent), "")
+
+    @cached_property
+    def _sent(self) -> set[str]:
+        paths = [PurePosixPath(entry.path) for entry in self._source.folder.entries] if self._source else []
+        return {str(each) for path in paths for each in (path, *path.parents)}
+
+    def _matches(self, folder: str, parts: Sequence[str], skipped: Collection[Path]) -> Iterator[str]:
+        """Yield the paths that match below a folder, whose name is empty or ends with a slash."""
+        first, *rest = parts
+        if first == "**" and rest:
+            yield from self._matches(folder, rest, skipped)
+            rest = list(parts)
+        for name in self._names(folder, first, skipped):
+            if not rest:
+                yield folder + name
+            elif first != "**" or folder.count("/") < PARTS_MAX:
+                yield from self._matches(f"{folder}{name}/", rest, skipped)
+
+    def _names(self, folder: str, part: str, skipped: Collection[Path]) -> list[str]:
+        with suppress(OSError, ValueError):
+            if not WILD.search(part):
+                return [part] * os.path.lexists(folder + part)
+            with os.scandir(folder or ".") as entries:
+                names = [entry.name for entry in islice(entries, self._entries_left)]
+            self._entries_left -= len(names)
+            hidden = {one.name for one in skipped if one.parent == Path(folder).absolute()}
+            return sorted(name for name in names if _is_listed(name, part) and name not in hidden)
+        return []
+
+
+def _usable(patterns: Iterable[str]) -> Iterator[str]:
+    for pattern in dict.fromkeys(map(posixpath.normpath, patterns)):
+        is_small = len(pattern) < 1024 and pattern.count("/") < PARTS_MAX and pattern.count("**") <= 2
+        if is_small and pattern != "~" and "\0" not in pattern and not SYSTEM.match(pattern):
+            yield pattern
+
+
+def _parts(pattern: str) -> list[str]:
+    return pattern.strip("/").split("/")
+
+
+def _is_listed(name: str, part: str) -> bool:
+    is_wanted = name.startswith(".") <= part.startswith(".") and name.endswith(CODE) <= part.endswith(CODE)
+    return is_wanted and fnmatchcase(name, part)
+
+
+def _fits(names: Sequence[str], parts: Sequence[str]) -> bool:
+    if not names or not parts:
+        return not names and not parts
+    if parts[0] == "**":
+        return len(parts) == 1 or any(
+            _fits(names[at:], parts[1:]) for at in range(min(len(names), PARTS_MAX))
+        )
+    return fnmatchcase(names[0], parts[0]) and _fits(names[1:], parts[1:])

@@ -1,0 +1,151 @@
+"""Find the user's functions that a call may run, and the names, texts and values that they use."""
+
+from __future__ import annotations
+
+import dis
+import sys
+from collections.abc import Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+from gc import get_referents
+from itertools import islice, pairwise
+from pathlib import PurePath
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, Final
+
+from noria.work.capture.origins import GuestModules, Origin, origin_of
+
+VALUES_MAX: Final = 512
+ITEMS_MAX: Final = 16
+"""Number of a container's items that are examined."""
+CONTAINERS: Final = (list, tuple, set, frozenset)
+
+
+@dataclass(slots=True)
+class Survey:
+    """The functions in the order of their discovery, and what their code has.
+
+    `strings` are the texts and paths among the arguments and the variables, also in containers and objects.
+    """
+
+    functions: list[FunctionType] = field(default_factory=list)
+    names: set[str] = field(default_factory=set)
+    texts: list[str] = field(default_factory=list)
+    strings: list[str] = field(default_factory=list)
+
+
+def survey(function: object, arguments: Iterable[object]) -> Survey:
+    """Survey a call. A function among its arguments counts too, such as that of a task of Dask."""
+    found = Survey()
+    values = [function, *arguments]
+    seen: dict[int, object] = {}
+    for value in islice(values, VALUES_MAX):
+        if id(value) in seen:
+            continue
+        seen[id(value)] = value
+        kind = type(value)
+        if issubclass(kind, str | PurePath):
+            found.strings.append(str(value))
+        elif type(value) is not FunctionType:
+            values += _parts(value, found.names)
+        elif value is function or is_own(value):
+            names, texts = uses(value.__code__)
+            found.functions.append(value)
+            found.names.update(names)
+            found.texts += texts
+            values += _variables(value, names)
+        else:
+            values.append(vars(value).get("__wrapped__"))
+    return found
+
+
+def is_own(value: Any) -> bool:
+    """Return whether a function, a class or a module belongs to the user's project."""
+    if type(value) is FunctionType:
+        name = value.__globals__.get("__name__")
+    else:
+        name = vars(value).get("__name__" if issubclass(type(value), ModuleType) else "__module__")
+    return type(name) is str and _is_own_module(name)
+
+
+def attributes(value: object) -> dict[str, Any]:
+    """Return an object's variables without running any of its code."""
+    with suppress(AttributeError, TypeError):
+        return dict(object.__getattribute__(value, "__dict__"))
+    return {}
+
+
+def closure(function: FunctionType) -> dict[str, Any]:
+    """Return the variables of enclosing functions that have a value."""
+    found = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):
+            found[name] = cell.cell_contents
+    return found
+
+
+def result_of(future: Future[Any]) -> object:
+    """Return a future's value, or None if it has none."""
+    has_value = future.done() and not future.cancelled() and future.exception() is None
+    return future.result() if has_value else None
+
+
+@lru_cache(1024)
+def uses(code: CodeType) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the names and the texts in a function and in those that it defines."""
+    names = code.co_names
+    texts = tuple(value for value in code.co_consts if type(value) is str)
+    if "parent" in names and "mkdir" in names:
+        # Creating the folder of an output does not depend on its name.
+        pairs = pairwise(step.argval for step in dis.get_instructions(code))
+        if all(after == "mkdir" for name, after in pairs if type(name) is str and name == "parent"):
+            names = tuple(name for name in names if name != "parent")
+    for inner in map(uses, (value for value in code.co_consts if isinstance(value, CodeType))):
+        names += inner[0]
+        texts += inner[1]
+    return names, texts
+
+
+@lru_cache(1024)
+def _is_own_module(name: str) -> bool:
+    return not name.startswith("noria_") and origin_of(name, GuestModules()) is Origin.PROJECT
+
+
+def _variables(function: FunctionType, names: tuple[str, ...]) -> Iterator[object]:
+    """Yield the values that a function uses, also those in the user's modules."""
+    # `__file__` and its like have other values in a call.
+    plain = [name for name in names if not name.startswith("__")]
+    used = [function.__globals__.get(name, sys.modules.get(name)) for name in plain]
+    used += closure(function).values()
+    for value in islice(used, VALUES_MAX):
+        if issubclass(type(value), ModuleType) and is_own(value):
+            used += [vars(value)[name] for name in plain if name in vars(value)]
+        elif value is not None:
+            yield value
+    yield from function.__defaults__ or ()
+    yield from (function.__kwdefaults__ or {}).values()
+
+
+def _parts(value: Any, names: set[str]) -> Iterable[object]:
+    """Return what a value holds. Of a class, only the special members and those with these names count."""
+    kind = type(value)
+    if issubclass(kind, dict):
+        return list(islice(dict.values(value), ITEMS_MAX))
+    if base := next((one for one in CONTAINERS if issubclass(kind, one)), None):
+        return list(islice(base.__iter__(value), ITEMS_MAX))
+    if issubclass(kind, Future):
+        return [result_of(value)]
+    if issubclass(kind, type):
+        members = (pair for one in value.__mro__ if is_own(one) for pair in vars(one).items())
+        return [one for name, one in members if name in names or name in ("__init__", "__call__", "fit")]
+    if issubclass(kind, ModuleType):
+        return ()
+    is_wrapper = issubclass(kind, (partial, MethodType, staticmethod, classmethod, property))
+    if is_wrapper or str(kind.__module__).startswith("dask."):
+        return get_referents(value)[:ITEMS_MAX]
+    is_settings = hasattr(kind, "__dataclass_fields__") or kind.__name__.endswith("Namespace")
+    if is_settings or callable(value) or is_own(kind):
+        return [kind, *attributes(value).values()]
+    return ()

@@ -1,0 +1,232 @@
+"""A call that misses a file which a plain process finds gets a warning, and no other call does."""
+
+import importlib
+import sys
+import warnings
+from concurrent.futures import Future
+from itertools import product
+from pathlib import Path
+from textwrap import indent
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor
+from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.missing import Search
+from noria.native.client import reports
+from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
+
+HEAD = """\
+import configparser, contextlib, functools, glob, os, shutil, tempfile
+from dataclasses import dataclass
+from pathlib import Path
+"""
+NAMES = [
+    "name = 'parts/part-1.txt'",
+    "name = f'parts/part-{number}.txt'",
+    "name = 'parts/part-%d.txt' % number",
+    "name = 'parts/part-{}.txt'.format(number)",
+    "name = os.path.join('parts', 'part-' + str(number) + '.txt')",
+    "name = (Path('parts') / f'part-{number:d}').with_suffix('.txt')",
+    "name = Path.cwd() / 'parts' / f'part-{number * 1}.txt'",
+    "name, = [f'parts/part-{each}.txt' for each in range(number, 2)]",
+]
+LOOKS = [
+    "return os.path.exists(name)",
+    "return Path(name).is_file()",
+    "return os.access(name, os.R_OK)",
+    "return len(glob.glob(os.path.dirname(name) + '/part-*'))",
+    "return len(list(Path(name).parent.glob('*.txt')))",
+    "return len(list(Path().rglob(Path(name).name)))",
+    "return os.path.isdir(folder := os.path.dirname(name)) and len(os.listdir(folder))",
+    "return sum(len(files) for _, _, files in os.walk(Path(name).parent))",
+    "try:\n return len(open(name).name.__str__()) > 0\nexcept FileNotFoundError:\n return False",
+    "with contextlib.suppress(OSError):\n return Path(name).read_text()",
+    "try:\n return os.path.getsize(name)\nexcept:\n return 0",
+    "return len(configparser.ConfigParser().read(name))",
+]
+SHAPES = [
+    "def work(number):\n{body}",
+    "def helper(number):\n{body}\ndef work(n): return helper(n)",
+    "class Step:\n def __call__(self, number):\n{deeper}\nwork = Step()",
+    "class Step:\n def run(self, number):\n{deeper}\ndef work(n): return Step().run(n)",
+    "def inner(_, number):\n{body}\nwork = functools.partial(inner, 0)",
+]
+CASES = [
+    (name, look, SHAPES[number % len(SHAPES)]) for number, (name, look) in enumerate(product(NAMES, LOOKS))
+]
+HARMLESS = [
+    "if not os.path.exists('plots'):\n os.makedirs('plots')\nPath(f'plots/{number}.png').write_text('x')",
+    "Path('done.txt').write_text('x')\nreturn Path('done.txt').exists()",
+    "Path(f'f{number}').mkdir()\nPath(f'f{number}/a').touch()\nreturn len(glob.glob(f'f{number}/*'))",
+    "if not Path(f'out-{number}').exists():\n Path(f'out-{number}').write_text('x')",
+    "with tempfile.TemporaryDirectory() as folder:\n Path(folder, 'a').touch()\n return os.listdir(folder)",
+    "return Path('nowhere.txt').exists(), glob.glob('*.none')",
+    "open(f'log-{number}.txt', 'a').close()",
+    "try:\n return 1 / 0\nexcept Exception:\n import traceback\n return len(traceback.format_exc()) > 0",
+]
+
+
+@pytest.fixture
+def define(tmp_path, monkeypatch):
+    """Return a function that makes a module of a function's body, and returns its `work`."""
+    (folder := tmp_path / "code").mkdir()
+    monkeypatch.syspath_prepend(folder)
+    made = []
+
+    def define(body, shape=SHAPES[0]):
+        made.append(name := f"looking_{len(made)}")
+        (folder / f"{name}.py").write_text(
+            HEAD + shape.format(body=indent(body, " "), deeper=indent(body, "  "))
+        )
+        importlib.invalidate_caches()
+        return importlib.import_module(name).work
+
+    yield define
+    for name in made:
+        del sys.modules[name]
+
+
+def told(action):
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        action()
+    return [str(one.message) for one in caught if one.category in (FileNotSent, FileNotWritten)]
+
+
+def pretend(files, function, *arguments, writes=()):
+    """Take a call through the checks of the sandbox, without running it."""
+    unit = files.submitted(function, arguments, {})[1]
+    unit.hand_over(dict.fromkeys(writes, b"[part]"), bytes(32))
+
+
+def write_part():
+    Path("parts").mkdir(exist_ok=True)
+    Path("parts/part-1.txt").write_text("[part]")
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
+def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define):
+    works = {case: define(f"{case[0]}\n{case[1]}", case[2]) for case in CASES}
+    without = {case: work(1) for case, work in works.items()}
+    for case, work in works.items():
+        files = ExecutorFiles()
+        assert not told(lambda: pretend(files, work, 1)), case  # noqa: B023
+        pretend(files, write_part, writes=["parts/part-1.txt"])
+        assert "which another call wrote" in "".join(told(lambda: pretend(files, work, 1))), case  # noqa: B023
+    write_part()
+    for case, work in works.items():
+        assert work(1) != without[case], case
+        assert len(told(lambda: pretend(ExecutorFiles(), work, 1))) == 1, case  # noqa: B023
+        assert not told(lambda: pretend(ExecutorFiles(["parts"]), work, 1)), case  # noqa: B023
+
+
+@pytest.mark.long
+def test_a_native_call_reports_what_it_has_missed(define):
+    require_jail()
+    # No reading of the code could find this name.
+    hidden = "name = bytes.fromhex('70617274732f706172742d312e747874').decode()"
+    forked = "if not os.fork():\n os.path.exists(name)\n os._exit(0)\nos.wait()"
+    works = [define(f"{hidden}\n{look}") for look in (*LOOKS, forked)]
+    with NativeExecutor.local(1, memory="512 MiB") as executor:
+        assert not told(lambda: [executor.submit(work, 1).result() for work in works])
+        write_part()
+        for work in works:
+            assert len(told(lambda: executor.submit(work, 1).result())) == 1, work  # noqa: B023
+        assert (future := executor.submit(works[0], 1)).result() is False
+        assert future.log == ""
+    with NativeExecutor.local(1, memory="512 MiB", files=["parts"]) as executor:
+        assert not told(lambda: [executor.submit(work, 1).result() for work in works])
+
+
+@pytest.fixture(params=["sandbox", "native"])
+def make(request):
+    if request.param == "native":
+        require_jail()
+        return lambda **options: NativeExecutor.local(1, memory="512 MiB", **options)
+    python_runtime()
+    return lambda **options: LocalExecutor(1, progress=False, **options)
+
+
+@pytest.mark.long
+def test_calls_that_look_for_each_others_files_warn_and_others_do_not(make, define):
+    write = define("Path(f'part-{number}.txt').write_text('1')")
+    merge = define("return len(list(Path().glob('part-*.txt')))")
+    append = define("with open('log.txt', 'a') as file:\n file.write('done')")
+    with make(output="results") as executor:
+        for body in HARMLESS:
+            work = define(body)
+            assert not told(lambda: [executor.submit(work, n).result() for n in (1, 2)]), body  # noqa: B023
+        (text,) = told(lambda: executor.submit(merge, [executor.submit(write, n) for n in (1, 2)]).result())
+        assert "'part-1.txt', which another call wrote" in text
+        (text,) = told(lambda: list(executor.map(append, range(3))))
+        assert "appends to 'log.txt'" in text
+    with make() as later:
+        assert told(lambda: later.submit(merge, 0).result())
+        by_path = define("return len(list(number.glob('part-*.txt')))")
+        assert not told(lambda: later.submit(by_path, Path("results")).result())
+
+
+def test_a_future_or_a_task_of_dask_may_bring_the_name(define):
+    from dask._task_spec import Task
+    from dask.local import batch_execute_tasks
+
+    files = ExecutorFiles()
+    for _ in range(20):
+        pretend(files, batch_execute_tasks, [("a", (Task("a", write_part), {}))], writes=["part-1.txt"])
+    task = Task("b", define("return glob.glob('part-*')"), 1)
+    assert told(lambda: pretend(files, batch_execute_tasks, [("b", (task, {}))]))
+    future = Future()
+    unit = files.submitted(define("return [os.path.exists(name) for name in number]"), ([future],), {})[1]
+    future.set_result("part-1.txt")
+    assert told(lambda: unit.hand_over({}, bytes(32)))
+
+
+def test_a_file_beside_a_module_is_missed_unless_its_package_travels(define, tmp_path):
+    work = define("return (Path(__file__).parent / 'table.csv').exists()")
+    (tmp_path / "code" / "table.csv").touch()
+    assert "table.csv" in told(lambda: pretend(ExecutorFiles(), work, 1))[0]
+    files = ExecutorFiles()
+    files.lookups.packages = [work.__module__]
+    assert not told(lambda: pretend(files, work, 1))
+
+
+@pytest.mark.parametrize(
+    ("body", "warns"),
+    [
+        ("open(f'/tmp/{number}.csv', 'w')", True),
+        ("number.to_csv(Path('/tmp') / 'a.csv')", True),
+        ("Path('/tmp/a').write_text('')\nreturn Path('/tmp/a').read_text()", False),
+        ("open('/tmp/a', 'w')\nos.remove('/tmp/a')", False),
+        ("open(os.path.join(tempfile.mkdtemp(), 'a'), 'w')", False),
+    ],
+)
+def test_a_result_in_the_sandboxs_scratch_space_warns(define, body, warns):
+    assert len(told(lambda: pretend(ExecutorFiles(output="results"), define(body), 1))) == warns
+
+
+@pytest.mark.parametrize(
+    ("text", "patterns"),
+    [
+        ("echo a >> log.txt", ["log.txt"]),
+        ("[ -f a.ini ] && cat part-*.txt | wc", ["a.ini", "part-*.txt"]),
+        ('echo $((2 * 3)) >> "log-$1.txt"', []),
+    ],
+)
+def test_the_text_of_a_shell_names_what_it_looks_for(text, patterns):
+    assert reports.sought(b"", ["sh", "-c", text]) == patterns
+
+
+def test_a_miners_report_is_bounded():
+    @given(st.lists(st.text('*/.[]!a~\\"\0\udc80', max_size=40), max_size=4), st.binary(max_size=20))
+    def check(patterns, junk):
+        log = b"\nnoria: looked for %s\n" % repr(patterns).replace("'", '"').encode(errors="replace") + junk
+        assert len(reports.sought(log * 100)) <= 128
+        search = Search(None, may_list=False)
+        assert search.among(patterns, {"a/a": None}, ()) in ("", "a/a")
+        assert isinstance(search.here(patterns), str)
+
+    check()
