@@ -107,6 +107,16 @@ def test_unusable_packages_are_refused(site, monkeypatch, name, reason):
         LocalExecutor(packages=[name])
 
 
+def test_extras_of_a_name_and_of_a_requirement_are_followed(site):
+    with pytest.warns(ImportNotSent, match="turbo"):
+        RuntimeChoice(None, ["corner-shop[fast]"])
+    (site / "till-1.5.dist-info/METADATA").write_text(
+        "Name: till\nVersion: 1\nRequires-Dist: corner-shop[fast]"
+    )
+    with pytest.warns(ImportNotSent, match="turbo"):
+        RuntimeChoice(None, ["till"])
+
+
 def test_a_string_is_not_a_list_of_names():
     with pytest.raises(TypeError, match="list of names"):
         LocalExecutor(packages="dask")

@@ -8,7 +8,10 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 
+from noria.hosting.client.declared import declared
 from noria.hosting.client.packing import Packed, pack, read_variables
 from noria.hosting.version import CannotHost, InvalidVersion, Settings, Update, read_file
 from noria.primitives.keys import PrivateKey
@@ -104,6 +107,36 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
         "left out, because they are compiled: speed",
         "not installed: absent",
     ]
+
+
+def test_declared_requirements_bring_their_extras_and_includes() -> None:
+    install("forms", "forms.py", requires=("base[fast]; extra == 'E_mail'", "unused; extra == 'other'"))
+    install("base", "base.py", requires=("quick; 'fast' == extra",))
+    for name in ("quick", "unused", "hashed", "egg", "toml"):
+        install(name, f"{name}.py")
+    write(
+        {
+            "app.py": "",
+            "pyproject.toml": "[project]\ndependencies = ['toml>1']",
+            "requirements.txt": (
+                "forms[e-mail] # a\n--index-url http://127.0.0.1\n-r more/a.txt\n-r gone.txt\n"
+                "windows; os_name == 'nt'\nhttp://me:password@127.0.0.1/a.zip"
+            ),
+            "more/a.txt": "--requirement=b.txt\nhashed==2 \\\n  --hash=sha256:00",
+            "more/b.txt": "-r ../requirements.txt\n-e git+http://127.0.0.1/a#egg=egg",
+        }
+    )
+    assert pack(".").lines[-2:] == [
+        "packages: base 2.0, egg 2.0, forms 2.0, hashed 2.0, quick 2.0, toml 2.0",
+        "lines that name no package and no readable file: requirements.txt:4, requirements.txt:6",
+    ]
+
+
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(st.lists(st.sampled_from([*"\\\n #;[]'\0/.=", "-r", "-e", "#egg=", "requirements.txt", "name"])))
+def test_any_file_of_requirements_is_read(words: list[str]) -> None:
+    write({"requirements.txt": "first\n" + "".join(words)})
+    assert declared(Path()).requirements[0].name == "first"
 
 
 @pytest.mark.parametrize(

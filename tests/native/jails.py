@@ -44,11 +44,11 @@ def main(rest):
 class Bench:
     """A machine that runs shell scripts, and Python source that sets ``result``."""
 
-    def __init__(self, folder: Path, storage_bytes: int = 1 << 30, **settings) -> None:
+    def __init__(self, folder: Path, storage_bytes: int = 1 << 30, installer=None, **settings) -> None:
         require_jail()
         self.folder = folder
         self.spool = folder / "spool"
-        self.machine = Machine(MachineSettings(folder, 2, 4 << 30, storage_bytes, **settings), None)
+        self.machine = Machine(MachineSettings(folder, 2, 4 << 30, storage_bytes, **settings), installer)
 
     def start(self, script: str, *, is_python=False, files=None, owner=0, **limits) -> Run:
         limits = {"cores": 1, "memory_bytes": 512 << 20, "seconds": 120, "nonce": b""} | limits

@@ -2,24 +2,32 @@
 
 import importlib
 import os
+import re
 import socket
+import subprocess
 import sys
 import threading
 import zipfile
 from concurrent.futures import CancelledError, ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from noria import CannotTravel
 from noria._core import MachineFailure
+from noria.native import interpreter
 from noria.native import packages as installer
 from noria.native.calls import Call
+from noria.native.client import installed
 from noria.native.client.functions import NativeFunction
+from noria.native.client.requirements import Origin
+from noria.native.client.requirements import Packages as Option
 from noria.native.machine import Machine, MachineSettings
 from noria.native.outputs import split_output
 from noria.native.packages import Packages
-from tests.native.jails import require_jail
+from noria.work.results.notices import SandboxWarning
+from tests.native.jails import Bench, require_jail
 
 PYTHON = Path(sys.executable)
 
@@ -232,3 +240,146 @@ def test_stopping_kills_pip(tmp_path, publish, monkeypatch):
             while connection.recv(4096):
                 pass
     assert not list((tmp_path / "packages").glob("*/*"))
+
+
+def resolved(*tops, option=()):
+    return Option(option).resolve(tops)
+
+
+def about(name, version, file, text=""):
+    """Return a distribution's module, and one more file of its metadata."""
+    return {f"{name}.py": "", f"{name}-{version}.dist-info/{file}": text}
+
+
+@pytest.mark.parametrize("sign", ["url", "uv", "old pip", "pip's cache", "known", "named", "editable"])
+def test_a_dependency_that_miners_cannot_install_is_sent(install, tmp_path, monkeypatch, sign):
+    monkeypatch.setenv("PIP_CACHE_DIR", str(tmp_path))
+    if sign == "pip's cache":
+        (folder := tmp_path / "wheels/a/b/c/d").mkdir(parents=True)
+        (folder / "tiny_base-1-py3-none-any.whl").touch()
+    if sign == "known":
+        monkeypatch.setitem(installed.WITHOUT_WHEEL, "tiny-base", installed.Version("2"))
+    file = {"uv": "uv_build.json", "old pip": "installed-files.txt"}.get(sign, "REQUESTED")
+    url = {"url": "{}", "editable": '{"dir_info": {"editable": true}}'}.get(sign)
+    install("tiny_top", "1", ["tiny_base"])
+    install("tiny_base", "1", ["tiny_more"], url=url, files=about("tiny_base", "1", file))
+    install("tiny_more", "1")
+    option = Option(["tiny-base@source"] if sign == "named" else ())
+    found = option.resolve(["tiny_top"])
+    assert found.packages == ("tiny-base@source", "tiny-more==1", "tiny-top==1")
+    assert found.source_modules == {"tiny_base"}
+    assert option.origin("tiny_base") is (Origin.OWN if sign == "editable" else Origin.SOURCE)
+    assert option.origin("tiny_top") is Origin.INSTALLED
+    # An older miner can read this one.
+    assert not any("@" in line for line in option.resolve(["tiny_base"]).packages)
+
+
+def test_condas_builds_get_the_names_of_the_index(install, tmp_path):
+    install(
+        "faiss", "1.10", url="{}", files={"tiny_faiss/a.so": "", "faiss-1.10.dist-info/INSTALLER": "conda"}
+    )
+    for name in ("opencv_python", "opencv_python_headless"):
+        install(name, "4.9.0", files={"cv2/a.so": "", f"{name}-4.9.0.dist-info/INSTALLER": "conda"})
+        (tmp_path / f"site/{name}-4.9.0.dist-info/RECORD").unlink()
+    (tmp_path / "site/cv2/__init__.py").touch()
+    (tmp_path / "site").rename(tmp_path / "site-packages")
+    (tmp_path / "site").symlink_to("site-packages")
+    sys.path[0] += "-packages"
+    assert resolved("tiny_faiss", "cv2").packages == ("faiss-cpu==1.10", "opencv-python-headless==4.9.0.*")
+    assert resolved("cv2", option=["opencv-python==4.9.0.80"]).packages == ("opencv-python==4.9.0.80",)
+
+
+@pytest.mark.parametrize("pin", ["tiny-fast==2", "tiny-fast-cpu==2", "tiny_fast @ another==2"])
+def test_a_named_pin_replaces_the_build_on_this_machine(install, pin):
+    install("tiny_fast", "1", url="{}", files={"tiny_fast/core.so": ""})
+    option = Option([pin, "tiny-fast-plugin==1"])
+    assert option.origin("tiny_fast") is Origin.INSTALLED
+    assert set(option.resolve(["tiny_fast"]).packages) == {pin.rpartition(" ")[2], "tiny-fast-plugin==1"}
+    assert Option(["tiny-fast-plugin==1"]).origin("tiny_fast") is Origin.SOURCE
+
+
+def test_a_name_of_the_system_needs_a_confirmation(install, monkeypatch):
+    monkeypatch.setattr(installed, "SYSTEM_FOLDERS", re.compile(".*/site"))
+    install("tiny_top", "0.1")
+    with pytest.warns(SandboxWarning, match=r"packages=\['tiny-top==0.1'\]"):
+        resolved("tiny_top")
+    assert resolved("tiny_top", option=["tiny-top==0.1"]).packages == ("tiny-top==0.1",)
+
+
+def test_the_exact_dependencies_of_another_build_are_left_to_the_miner(install):
+    install("tiny_top", "2+cu118", ["tiny_blas==11", "tiny_free>=1", "tiny_core==2+cu118"])
+    install("tiny_other", "1", ["tiny_blas"])
+    install("tiny_blas", "11", ["tiny_link"])
+    install("tiny_core", "2+cu118")
+    install("tiny_free", "1")
+    install("tiny_link", "1")
+    pins = ("tiny-core==2", "tiny-free==1", "tiny-other==1", "tiny-top==2")
+    assert resolved("tiny_top", "tiny_other").packages == pins
+
+
+def test_an_option_that_is_loaded_later_counts_and_calls_unite(install):
+    install("tiny_top", "1", ["tiny_more; 'fast' == extra"])
+    install("tiny_more", "1")
+    option = Option()
+    before = option.resolve(["tiny_top"])
+    importlib.import_module("tiny_more")
+    assert before.packages == ("tiny-top==1",)
+    assert option.resolve(["tiny_top"]) == resolved("tiny_top", option=["tiny-top[fast]"]) != before
+    assert (before | resolved("tiny_more", option=["tiny-top==2"])).packages == (
+        "tiny-top==2",
+        "tiny-more==1",
+    )
+
+
+@pytest.mark.long
+def test_a_miner_does_without_what_is_sent_or_for_another_processor(tmp_path, publish, install):
+    requires = [
+        "tiny_sent",
+        f"tiny_arm; platform_machine != '{os.uname().machine}'",
+        "tiny_mac; os_name == 'nt'",
+    ]
+    install("tiny_top", "1", requires)
+    install("tiny_sent", "1", url="{}")
+    install("tiny_arm", "1")
+    install("tiny_mac", "1")
+    publish("tiny_top", "1", requires)
+    pins = resolved("tiny_top").packages
+    assert pins == ("tiny-sent@source", "tiny-top==1", "tiny-arm==1")
+    with use(Packages(tmp_path / "packages", 1 << 30), *pins) as folder:
+        assert [file.name for file in folder.glob("*.py")] == ["tiny_top.py"]
+
+
+@pytest.mark.long
+def test_the_interpreter_supplies_its_own_build_of_the_same_version(tmp_path, publish, install, monkeypatch):
+    install("tiny_top", "1")
+    own = replace(interpreter.describe(PYTHON), sites=(str(tmp_path / "site"),))
+    monkeypatch.setattr(installer, "describe", lambda _: own)
+    packages = Packages(tmp_path / "packages", 1 << 30)
+    with use(packages, "tiny-top==1") as folder:
+        script = f"import site; site.addsitedir({str(folder)!r}); import tiny_top; print(tiny_top.VERSION)"
+        assert subprocess.check_output([PYTHON, "-S", "-c", script]) == b"1\n"
+    with (
+        pytest.raises(MachineFailure, match=r"tiny-top@source.*--native-python"),
+        use(packages, "tiny-top==2"),
+    ):
+        pass
+
+
+def test_another_interpreter_runs_its_own_pip():
+    other = interpreter.Interpreter(Path("/opt/python"), {}, (), ("-m", "pip"))
+    assert other.pip() == ["/opt/python", "-I", "-m", "pip"]
+    assert replace(other, own_pip=()).pip()[-2:] == ["--python", "/opt/python"]
+
+
+@pytest.mark.long
+def test_a_packages_programs_are_on_the_path(tmp_path, publish):
+    files = {
+        "tool.py": "def main(): print(6)",
+        "tool-1.dist-info/entry_points.txt": "[console_scripts]\nsix=tool:main",
+    }
+    publish("tool", "1", files=files)
+    bench = Bench(tmp_path / "machine", installer=Packages(tmp_path / "packages", 1 << 30))
+    try:
+        assert bench.value("import os; result = os.popen('six').read()", packages=("tool==1",)) == "6\n"
+    finally:
+        bench.machine.close()

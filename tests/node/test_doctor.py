@@ -8,8 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.native.jail import process
 from noria.node import doctor
 from noria.primitives.types import GIB, MIB
+from tests.native.jails import require_jail
 
 
 def free_port() -> int:
@@ -47,6 +49,32 @@ def test_a_missing_jail_is_only_a_warning(monkeypatch: pytest.MonkeyPatch, tmp_p
     result = doctor.check_jail()
     assert result.status == "warn"
     assert "apt install bubblewrap" in result.advice
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("limits", "words"),
+    [
+        ({"memory.max": "67108864", "cpu.max": "100000 100000", "pids.max": "8"}, "systemd and the miner"),
+        ({"memory.max": "67108864", "pids.max": "8"}, "no limit on cores, so"),
+        ({"memory.max": "max"}, "no limit on memory or cores or processes"),
+    ],
+)
+def test_only_limits_that_a_scope_shows_are_claimed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, limits: dict[str, str], words: str
+) -> None:
+    require_jail()
+    group = tmp_path / Path("/proc/self/cgroup").read_text().partition("0::")[2].strip().lstrip("/")
+    group.mkdir(parents=True, exist_ok=True)
+    for name, text in limits.items():
+        (group / name).write_text(text + "\n")
+    (tmp_path / "systemd-run").write_text('#!/bin/sh\nuntil [ "$1" = -- ]; do shift; done; shift; exec "$@"')
+    (tmp_path / "systemd-run").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(process, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(process, "READ_LIMITS", process.READ_LIMITS.replace("/sys/fs/cgroup", str(tmp_path)))
+    monkeypatch.setattr(process, "_try_scope", process._try_scope.__wrapped__)
+    assert words in doctor.check_jail().detail
 
 
 def test_a_taken_port_fails() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 from dataclasses import dataclass
+from functools import cache
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
@@ -67,6 +68,7 @@ class Interpreter:
         return None
 
 
+@cache
 def describe(program: Path) -> Interpreter:
     """Ask an interpreter about itself. Raises `OSError` or `ValueError` if it does not answer."""
     try:

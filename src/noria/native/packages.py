@@ -26,6 +26,7 @@ from packaging.requirements import Requirement
 from noria._core import MachineFailure
 from noria.native.calls import PLATFORMS, SENT
 from noria.native.interpreter import Interpreter, describe
+from noria.native.jail.view import SITES_FILE
 from noria.native.programs import add_programs
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.hashes import blake3
@@ -266,8 +267,8 @@ def _link(wheels: Sequence[Path], sites: Sequence[str], python: Path, tree: Path
     new.mkdir()
     new.chmod(0o755)
     if sites:
-        (new / "noria-sites.pth").write_text("\n".join(sites))
-        (new / "noria-sites.pth").chmod(0o644)
+        (new / SITES_FILE).write_text("\n".join(sites))
+        (new / SITES_FILE).chmod(0o644)
     for wheel in wheels:
         add_programs(wheel / "bin", new / "bin", python)
         for folder, _, files in os.walk(wheel):

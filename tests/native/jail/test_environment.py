@@ -97,6 +97,16 @@ def test_a_jail_gets_the_settings_of_java_and_r_but_no_secret(tmp_path, monkeypa
     assert {word for word in options if word.startswith(str(tmp_path))} == {str(tmp_path / n) for n in wanted}
 
 
+@pytest.mark.slow
+def test_a_conda_environment_names_its_own_folders_but_no_secret(new_bench, tmp_path):
+    (scripts := tmp_path / "conda/etc/conda/activate.d").mkdir(parents=True)
+    (tmp_path / "conda/share").mkdir()
+    lines = ['  export "DATA=${CONDA_PREFIX}/share"', 'export DATA="$CONDA_PREFIX/Library"', "export TOKEN=a"]
+    (scripts / "data.sh").write_text("\n".join(lines))
+    bench = new_bench(paths=(tmp_path / "conda",))
+    assert bench.stdout('printf %s "$DATA$TOKEN"') == str(tmp_path / "conda/share")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("program", "script"),

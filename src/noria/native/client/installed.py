@@ -6,7 +6,7 @@ import json
 import os
 import re
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 from importlib.metadata import Distribution, distributions
@@ -60,12 +60,12 @@ class Installed:
 
     name: str
     origin: Origin
-    pin: str
-    modules: frozenset[str]
-    requires: tuple[str, ...]
-    is_compiled: bool
-    has_label: bool
-    is_system: bool
+    pin: str = ""
+    modules: frozenset[str] = frozenset()
+    requires: tuple[str, ...] = ()
+    is_compiled: bool = False
+    has_label: bool = False
+    is_system: bool = False
 
 
 def family(name: str) -> str:
@@ -121,38 +121,33 @@ def _built_by_pip() -> set[tuple[str, str]]:
 def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, str]]) -> Installed:
     fields = distribution.metadata
     name = normalised(fields["Name"]) if fields and "Name" in fields else ""
+    if not name:
+        return Installed("", Origin.OWN)
     record = distribution.read_text("RECORD") or ""
     modules = _modules(distribution, name, record)
-    if record:
-        is_compiled = ".so," in record
-    else:
-        is_compiled = any(_has_compiled_files(Path(folder), module) for module in modules)
+    requires = tuple(distribution.requires or ())
     is_conda = _is_conda(distribution, folder)
-    version = _version(fields["Version"]) if name and "Version" in fields else None
     # Conda records the folder of its build.
     url = None if is_conda else distribution.read_text("direct_url.json")
     # A project's own folder has metadata without a record.
     if _is_editable(url) or not (record or folder.endswith("-packages")):
-        origin, pin = Origin.OWN, ""
-        modules = modules or frozenset({name.replace("-", "_")})
-    elif (
-        url
-        or version is None
-        or (version.local and version.is_devrelease)
-        or (modules and not is_compiled and _lacks_wheel(distribution, name, version, built))
-    ):
-        origin, pin = Origin.SOURCE, ""
-    else:
-        form = CONDA_NAMES.get(name) if is_conda else None
-        origin, pin = Origin.INSTALLED, (form or name + "=={}").format(version.public)
-    return Installed(
-        name=name,
-        origin=origin,
-        pin=pin,
-        modules=modules,
-        requires=tuple(distribution.requires or ()) if name else (),
-        is_compiled=is_compiled,
-        has_label=version is not None and version.local is not None,
+        return Installed(name, Origin.OWN, "", modules or frozenset({name.replace("-", "_")}), requires)
+    is_compiled = ".so," in record if record else any(_has_compiled_files(folder, top) for top in modules)
+    version = _version(fields["Version"]) if "Version" in fields else None
+    as_source = Installed(name, Origin.SOURCE, "", modules, requires, is_compiled)
+    if url or version is None or (version.local and version.is_devrelease):
+        return as_source
+    was_built = (name, str(version)) in built or (not is_conda and _has_trace_of_build(distribution))
+    # This is a guess. After a miss, the miner's error names the remedy.
+    lacks_wheel = was_built or (name in WITHOUT_WHEEL and version <= WITHOUT_WHEEL[name])
+    if lacks_wheel and modules and not is_compiled:
+        return as_source
+    form = CONDA_NAMES[name] if is_conda and name in CONDA_NAMES else name + "=={}"
+    return replace(
+        as_source,
+        origin=Origin.INSTALLED,
+        pin=form.format(version.public),
+        has_label=version.local is not None,
         is_system=bool(SYSTEM_FOLDERS.fullmatch(folder)),
     )
 
@@ -166,8 +161,8 @@ def _modules(distribution: Distribution, name: str, record: str) -> frozenset[st
     return frozenset(one for one in modules if one.isidentifier() and not one.startswith("__"))
 
 
-def _has_compiled_files(folder: Path, module: str) -> bool:
-    return any(folder.glob(f"{module}.*so")) or any((folder / module).rglob("*.so"))
+def _has_compiled_files(folder: str, top: str) -> bool:
+    return any(Path(folder).glob(f"{top}.*so")) or any(Path(folder, top).rglob("*.so"))
 
 
 def _version(text: str) -> Version | None:
@@ -190,11 +185,6 @@ def _is_editable(direct_url: str | None) -> bool:
         return False
 
 
-def _lacks_wheel(
-    distribution: Distribution, name: str, version: Version, built: Collection[tuple[str, str]]
-) -> bool:
-    """Guess whether the index has only a source archive. After a miss, the miner's error names the remedy."""
-    if (name, str(version)) in built or (name in WITHOUT_WHEEL and version <= WITHOUT_WHEEL[name]):
-        return True
-    # uv and an old pip leave these after a build.
+def _has_trace_of_build(distribution: Distribution) -> bool:
+    """Whether uv or an old pip has built a distribution from a source archive."""
     return any(distribution.read_text(file) is not None for file in ("uv_build.json", "installed-files.txt"))

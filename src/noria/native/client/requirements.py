@@ -172,7 +172,8 @@ class Packages:
             and distribution.modules
         ):
             modules, found = distribution.modules, [distribution]
-            self._with_extras.append(requirement)
+            if requirement.extras:
+                self._with_extras.append(requirement)
         else:
             remedy = "install it, or give name==version"
             raise CannotTravel(f"package {word!r:.80}", "it is not installed", remedy, "")
@@ -205,9 +206,7 @@ class Packages:
         # A build without metadata, such as Debian's OpenCV.
         known = (name for name in self._pins if UNRECORDED.get(family(name)) == top)
         if name := self._replacements.get(top) or next(known, None):
-            return [
-                Installed(name, Origin.INSTALLED, self._pins[name], frozenset({top}), (), True, False, False)
-            ]
+            return [Installed(name, Origin.INSTALLED, self._pins[name], frozenset({top}))]
         return []
 
     # ------------------------------------------------------------ the walk

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import pwd
+import re
 import shutil
 import stat
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -29,6 +31,12 @@ SETTINGS: Final = (
 )
 """The files in ``/etc`` to which Debian's R and Java link. Their neighbours, such as ``Renviron.site`` and
 ``jmxremote.password``, are where an owner keeps secrets."""
+SITES_FILE: Final = "noria-sites.pth"
+"""In a folder of packages, this adds those of the interpreter."""
+ACTIVATION: Final = re.compile(
+    r"""^\s*export "?(\w+)="?\$\{?CONDA_PREFIX\}?/([\w./-]+)"?\s*$""", re.MULTILINE
+)
+"""A line with which a conda package names one of its own files or folders."""
 RESERVED: Final = (WORK, HOME, OWN, "/packages", "/proc", "/dev", "/sys", "/run")
 """The jail has its own, or must not see the machine's."""
 THREAD_COUNTS: Final = (
@@ -109,6 +117,7 @@ class View:
             real = folder.resolve()
             if real == Path("/tmp") or any(p.is_relative_to(r) for p in (folder, real) for r in RESERVED):
                 raise ValueError(f"native calls cannot get {folder}: move the programs, for example to /opt")
+        self._paths = paths
         self._search = [str(path / "bin" if (path / "bin").is_dir() else path) for path in paths]
         self._search += "/usr/local/bin", "/usr/bin", "/bin", str(self.own.program.parent)
 
@@ -155,10 +164,32 @@ class View:
             words += "--remount-ro", fixed
         search = [f"/packages/{index}/bin" for index, one in enumerate(packages) if (one / "bin").is_dir()]
         search += self._search if python is None else [str(python.program.parent), *self._search]
-        variables = {"PATH": ":".join(search), "HOME": HOME, "USER": "noria", "LANG": "C.UTF-8"}
+        variables = self._conda_variables(python, packages)
+        variables |= {"PATH": ":".join(search), "HOME": HOME, "USER": "noria", "LANG": "C.UTF-8"}
         for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
             words += "--setenv", name, value
         return [str(word) for word in words]
+
+    def _conda_variables(self, python: Python | None, packages: Sequence[Path]) -> dict[str, str]:
+        """Return the paths that activation sets in the conda environments whose packages a call uses.
+
+        Without ``PROJ_DATA``, for example, GDAL knows no coordinate system. Wheels bring their own data.
+        """
+        if python is None:
+            prefixes = [self.own.prefix, *reversed(self._paths)]
+        elif any(one.is_relative_to(python.prefix) or (one / SITES_FILE).exists() for one in packages):
+            prefixes = [python.prefix]
+        else:
+            return {}
+        variables: dict[str, str] = {}
+        for prefix in prefixes:
+            for script in sorted(prefix.glob("etc/conda/activate.d/*.sh")):
+                with suppress(OSError):
+                    lines = ACTIVATION.findall(script.read_text(errors="replace"))
+                    variables |= {
+                        name: str(prefix / path) for name, path in lines if (prefix / path).exists()
+                    }
+        return variables
 
 
 def _settings() -> list[Path]:
