@@ -95,7 +95,12 @@ def test_a_module_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -
         check(case, load(case.name, case.source, tmp_path), guest.call)
 
 
-@EACH
+# This form differs from the module's only in where the source is found, so CI runs every fifth case.
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, marks=pytest.mark.soak if at % 5 else ()) for at, case in enumerate(CASES)],
+    ids=lambda case: case.name.removeprefix("case_"),
+)
 @pytest.mark.long
 def test_cells_of_a_notebook_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -> None:
     with importable(tmp_path, case.others):
