@@ -28,6 +28,7 @@ BIN := $(VENV)/bin
 STAMPS := build/stamps
 PEERS := build/npm
 DOCS_VENV := build/docs-tools
+NEWEST_VENV := build/newest
 # build/rust exists only if the machine has no recent Rust of its own.
 export PATH := $(CURDIR)/build/rust/bin:$(PATH)
 
@@ -51,7 +52,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean peers runtime rust science servers soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean newest peers runtime rust science servers soak wheel
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -89,7 +90,7 @@ test: build tools peers ## Run the Rust tests, and the Python tests that are not
 	$(call say,Python tests)
 	@$(PYTEST) -m 'not long and not conformance and not soak'
 
-test-long: build tools peers science ## Run the other Python tests: long scenarios, python-science and a real model
+test-long: build tools peers science newest ## Run the other Python tests: long scenarios, python-science and a real model
 	$(call say,Long Python tests)
 	@$(PYTEST) -m 'long and not conformance and not soak'
 
@@ -152,7 +153,7 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hard
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 
-soak: build tools peers science ## Run five times as many random cases with new seeds, then long network scenarios
+soak: build tools peers science newest ## Run five times as many random cases with new seeds, then every generated call and long network scenarios
 	@seed=$$RANDOM$$RANDOM; echo "PROPTEST_RNG_SEED=$$seed"; \
 		NORIA_CASES=5 PROPTEST_RNG_SEED=$$seed $(CARGO) test --release --workspace --locked
 	@NORIA_CASES=5 NORIA_NEW_SEEDS=1 $(PYTEST) --timeout 1800
@@ -238,6 +239,19 @@ $(STAMPS)/docs: requirements-docs.lock $(STAMPS)/python
 cpython:
 	@test -x build/cpython/bin/python || { $(call need,micromamba,install it to fetch CPython from conda-forge); \
 		micromamba create -y -q -p $(abspath build/cpython) -c conda-forge 'python=3.15.0=*_cp315'; }
+
+# Calls depend on the interpreter's internals, so their tests also run on the newest Python.
+newest: build tools ## Install the newest Python in build/newest, for the tests of calls (needs micromamba)
+	@if test -x build/cpython/bin/python || command -v micromamba >/dev/null; then $(MAKE) $(STAMPS)/newest; \
+		else echo "micromamba is not installed: the tests on the newest Python are skipped"; fi
+
+# The extension uses the stable ABI, so this environment shares the editable installation of .venv.
+$(STAMPS)/newest: requirements.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
+	$(call say,The newest Python)
+	@build/cpython/bin/python -m venv --clear --without-pip $(NEWEST_VENV)
+	@$(BIN)/uv pip install -q --python $(NEWEST_VENV) -r $< -c requirements-dev.lock dask ipykernel joblib numpy
+	@cp -r $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(NEWEST_VENV)/lib/python*/site-packages/
+	@touch $@
 
 # The baselines of hosting, and their load generator.
 servers:
