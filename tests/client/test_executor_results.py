@@ -103,7 +103,7 @@ def test_endless_printing_runs_out_of_fuel_and_keeps_the_beginning(executor: Loc
     future = executor.submit(tasks.chatter)
     with pytest.raises(OutOfFuel) as raised:
         future.result(PATIENCE)
-    assert len(future.log) == 65_536
+    assert future.log.index("\n[noria: the log ends here") == 65_536
     (note,) = raised.value.__notes__
     assert note.startswith("The last lines that it printed:\nxxx")
     assert len(note) < 1000

@@ -78,6 +78,7 @@ def test_a_script_learns_which_packages_it_gets(capsys, tmp_path):
 
 
 @pytest.mark.parametrize("mode", ["r", "w"])
+@pytest.mark.filterwarnings("ignore:.*scratch space")
 def test_a_call_that_opens_a_file_learns_that_it_has_none(tmp_path, mode):
     python_runtime()
     path = str(file_with(tmp_path / "returns.csv", "1\n"))

@@ -187,6 +187,7 @@ def test_a_copy_keeps_the_structure_and_shares_nothing_that_can_change() -> None
     assert cyclic.left.content[1] is cyclic is not value
 
 
+@pytest.mark.filterwarnings("ignore:.*will not find .*private")
 def test_a_dependant_gets_its_own_paths_but_none_that_a_future_returns(local: Any, tmp_path: Path) -> None:
     def look(own: Path, returned: object, _: object) -> tuple[str, bool]:
         return own.read_text(), Path(str(returned)).exists()

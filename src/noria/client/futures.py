@@ -7,7 +7,7 @@ from concurrent.futures import InvalidStateError
 from typing import Final, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
-from noria.client.interrupts import awaited
+from noria.client.interrupts import awaited_result
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.file_setup import with_file_setup
@@ -97,9 +97,7 @@ class CallFuture(UnitFuture[T]):
         """How long the call ran on this machine."""
         return self._known().seconds
 
-    def result(self, timeout: float | None = None) -> T:
-        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
-        return awaited(self, super().result, timeout)
+    result = awaited_result
 
     def repeats(self, outcome: Outcome) -> bool:
         """Give the call scratch space or pickles if it failed for lack of them. Only the pool calls this."""

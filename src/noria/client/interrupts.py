@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import weakref
-from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Final, TypeVar
@@ -15,20 +14,22 @@ REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True)
 _INTERRUPTED: Final[weakref.WeakSet[Future[Any]]] = weakref.WeakSet()
 
 
-def awaited(future: Future[T], wait: Callable[[float | None], T], timeout: float | None) -> T:
-    """Wait for a future's result. An interrupt leaves the call alone, so that the user can wait again."""
+def awaited_result(future: Future[T], timeout: float | None = None) -> T:
+    """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
     if _INTERRUPTED and not future.done():
         earlier = [one for one in _INTERRUPTED if one is not future and not one.done()]
         _INTERRUPTED.clear()
         if earlier:
             _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
     try:
-        return wait(timeout)
-    except KeyboardInterrupt:
+        return Future.result(future, timeout)
+    except BaseException as error:
         # In a script, the interrupt goes on to close the executor.
-        if hasattr(sys, "ps1") and not future.done():
+        if isinstance(error, KeyboardInterrupt) and hasattr(sys, "ps1") and not future.done():
             _INTERRUPTED.add(future)
             _say(f"the call runs on: {REMEDY}")
+        # This frame would not help the user, and would keep the future in a cycle.
+        error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
         raise
 
 

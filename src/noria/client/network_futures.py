@@ -7,7 +7,7 @@ from concurrent.futures import CancelledError, Future, InvalidStateError
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.client.files.unit_files import UnitFiles, in_users_terms
-from noria.client.interrupts import awaited
+from noria.client.interrupts import awaited_result
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
 from noria.work.logs import marked
@@ -109,9 +109,7 @@ class NetworkFuture(Future[T]):
             return True
         return self._is_stopping and self.done() and isinstance(super().exception(), CancelledError)
 
-    def result(self, timeout: float | None = None) -> T:
-        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
-        return awaited(self, super().result, timeout)
+    result = awaited_result
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Return the call's exception; raise `CancelledError` if it was cancelled or stopped."""

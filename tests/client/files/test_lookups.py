@@ -31,6 +31,7 @@ NAMES = [
     "name = 'parts/part-{}.txt'.format(number)",
     "name = os.path.join('parts', 'part-' + str(number) + '.txt')",
     "name = (Path('parts') / f'part-{number:d}').with_suffix('.txt')",
+    "import types\nsettings = types.SimpleNamespace(path='parts/part-1.txt')\nname = settings.path",
     "name = Path.cwd() / 'parts' / f'part-{number * 1}.txt'",
     "name, = [f'parts/part-{each}.txt' for each in range(number, 2)]",
 ]
@@ -142,6 +143,26 @@ def test_a_native_call_reports_what_it_has_missed(define):
         assert not told(lambda: [executor.submit(work, 1).result() for work in works])
 
 
+@pytest.mark.slow
+def test_the_watched_functions_of_a_jail_behave_as_before():
+    def work():
+        import os
+        import pickle
+        import traceback
+
+        holder = type("Holder", (), {"stat": os.stat})()
+        try:
+            holder.stat("nowhere")
+        except FileNotFoundError as error:
+            frames = [one.name for one in traceback.extract_tb(error.__traceback__)]
+        copies = pickle.loads(pickle.dumps([open, os.stat]))
+        return frames, copies == [open, os.stat], os.scandir in os.supports_fd
+
+    require_jail()
+    with NativeExecutor.local(1, memory="512 MiB") as executor:
+        assert executor.submit(work).result() == work() == (["work"], True, True)
+
+
 @pytest.fixture(params=["sandbox", "native"])
 def make(request):
     if request.param == "native":
@@ -183,6 +204,22 @@ def test_a_future_or_a_task_of_dask_may_bring_the_name(define):
     unit = files.submitted(define("return [os.path.exists(name) for name in number]"), ([future],), {})[1]
     future.set_result("part-1.txt")
     assert told(lambda: unit.hand_over({}, bytes(32)))
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        "path = Path('data/a.txt')\ndef work(_): return path.exists()",
+        "import os.path as where\ndef work(_): return where.exists('data/a.txt')",
+        "def work(_):\n from os import path\n return path.exists('data/a.txt')",
+        "class Store:\n def __init__(self): self.path = Path('data') / 'a.txt'\n"
+        " def has(self): return self.path.exists()\ndef work(_): return Store().has()",
+        "def read(name): return open(name).read()\n"
+        "def work(_):\n try: return read('data/a.txt')\n except OSError: return ''",
+    ],
+)
+def test_a_lookup_is_found_however_the_code_names_it(define, shape):
+    assert "'data" in told(lambda: pretend(ExecutorFiles(), define("", shape), 1))[0]
 
 
 def test_a_file_beside_a_module_is_missed_unless_its_package_travels(define, tmp_path):

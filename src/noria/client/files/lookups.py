@@ -41,6 +41,8 @@ SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
 SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
 CALLS_MAX: Final = 16
 """Number of a function's units that get every check. Later ones are compared with known names only."""
+NODES_MAX: Final = 2000
+"""Code with more syntax nodes is read only for its first call."""
 WRITTEN_MAX: Final = 4096
 """Number of the latest written files whose names are kept."""
 STAYS: Final = (
@@ -83,6 +85,7 @@ class Lookups:
         self._checked: Counter[Hashable] = Counter()
         self._reviewed: Counter[Hashable] = Counter()
         self._looking: set[Hashable] = set()
+        self._large: dict[Hashable, Sought] = {}
         self._warned: set[tuple[Hashable, type[Warning]]] = set()
         self._written: dict[str, None] = {}
         self._lock = threading.Lock()
@@ -124,7 +127,7 @@ class Lookups:
     def _warnings(
         self, call: _Call, kind: Hashable, found: Survey, source: FolderSource | None
     ) -> dict[type[Warning], str]:
-        sought = self._sought(call, found)
+        sought = self._sought(call, kind, found)
         if sought.patterns or sought.is_unsure:
             self._looking.add(kind)
         problems = surprises(found.names, [*found.texts, *found.strings], sought, source)
@@ -141,10 +144,14 @@ class Lookups:
             problems[FileNotSent] = STAYS.format(missing)
         return problems
 
-    def _sought(self, call: _Call, found: Survey) -> Sought:
+    def _sought(self, call: _Call, kind: Hashable, found: Survey) -> Sought:
+        if kind in self._large:
+            return self._large[kind]
         sought = Sought(lambda module: self._is_native or module.partition(".")[0] in self.packages)
         if may_use_files(found.names):
             sought.add_call(*call, found.functions)
+        if sought.size > NODES_MAX:
+            self._large[kind] = sought
         return sought
 
     def _review(
@@ -164,7 +171,7 @@ class Lookups:
         vague: list[str] = []
         if call is not None and (kind, FileNotSent) not in self._warned:
             found = survey(call.function, call.values)
-            sought = self._sought(call, found)
+            sought = self._sought(call, kind, found)
             patterns += patterns_of(sought, [*found.strings, *found.texts])
             vague = sought.vague
         with self._lock:

@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from itertools import islice, product
 from pathlib import PurePath, PurePosixPath
-from types import FunctionType, MemberDescriptorType, MethodType
+from types import FunctionType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any, Final, TypeAlias
 
 from noria.client.files.survey import CONTAINERS, ITEMS_MAX, result_of
@@ -37,7 +37,7 @@ FOLDERS: Final = {"cwd": ".", "getcwd": ".", "home": "~"}
 PARTS: Final = {"parent": "parent", "dirname": "parent", "name": "name", "basename": "name", "stem": "stem"}
 RENAMERS: Final = frozenset({"with_suffix", "with_name", "with_stem"})
 MODULES: Final = frozenset({"os", "path", "osp", "op", "posixpath", "glob", "pathlib", "Path"})
-"""The owners of functions that take a path as an argument. Any other owner is the path itself."""
+"""The usual names of modules whose functions take a path, for code that imports them itself."""
 FIELD: Final = re.compile(r"\{[^{}]*\}|%(?:\(\w+\))?[-+0#]?\d*(?:\.\d+)?[sdifgr]")
 
 
@@ -83,11 +83,8 @@ class Scope:
     def operands(self, call: ast.Call) -> list[ast.expr]:
         """Return a call's arguments, after its owner if that is a path."""
         named = [one.value for one in call.keywords if one.arg in ("path", "top", "pathname", "pattern")]
-        if isinstance(call.func, ast.Attribute):
-            owner = call.func.value
-            is_variable = isinstance(owner, ast.Name) and owner.id in (*self._given, *self._assigned)
-            if is_variable or last_name(owner) not in MODULES:
-                return [owner, *call.args, *named]
+        if isinstance(call.func, ast.Attribute) and not self._is_module(call.func.value):
+            return [call.func.value, *call.args, *named]
         return [*call.args, *named]
 
     def listed(self, call: ast.Call) -> list[str]:
@@ -100,6 +97,14 @@ class Scope:
         if name in ("listdir", "scandir", "iterdir", "walk"):
             return joined([*parts[:1], ["**/*" if name == "walk" else "*"]])
         return []
+
+    def _is_module(self, node: ast.expr) -> bool:
+        if isinstance(node, ast.Attribute):
+            return node.attr in MODULES and self._is_module(node.value)
+        if not isinstance(node, ast.Name) or node.id in self._given or node.id in self._assigned:
+            return False
+        value = self._variable(node.id)[0]
+        return node.id in MODULES if value is ANY else issubclass(type(value), ModuleType | type)
 
     def _note(self, node: ast.AST) -> None:
         match node:

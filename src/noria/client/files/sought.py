@@ -19,7 +19,7 @@ from types import FunctionType, MethodType
 from typing import Any, Final, TypeAlias
 
 from noria.client.files.path_values import ANY, Scope, Values, last_name
-from noria.client.files.survey import closure, is_own
+from noria.client.files.survey import closure, is_own, uses
 from noria.primitives.syntax import parse_quietly
 
 Definition: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
@@ -33,7 +33,7 @@ FORGIVING: Final = frozenset({"read", "connect"})
 """`ConfigParser.read` and `sqlite3.connect` raise no error for a missing file."""
 ERRORS: Final = frozenset({"FileNotFoundError", "OSError", "IOError", "Exception", "BaseException"})
 MODE: Final = re.compile(r"[wxa][bt+]{0,2}")
-ENTRIES_MAX: Final = 64
+ENTRIES_MAX: Final = 32
 """Number of calls of the user's functions that are followed."""
 
 
@@ -50,6 +50,8 @@ class Sought:
         Whether it looks for a path whose beginning is unknown.
     written, read
         The paths that it writes and reads.
+    size
+        The number of syntax nodes that were read.
     """
 
     def __init__(self, has_data: Callable[[str], bool] = lambda _module: False) -> None:
@@ -58,6 +60,7 @@ class Sought:
         self.is_unsure = False
         self.written: set[str] = set()
         self.read: set[str] = set()
+        self.size = 0
         self._has_data = has_data
         self._surveyed: Sequence[FunctionType] = ()
         self._entered: list[FunctionType] = []
@@ -73,10 +76,11 @@ class Sought:
     ) -> None:
         """Follow a call, and then the `surveyed` functions that it does not reach, with unknown arguments."""
         self._surveyed = surveyed
-        with suppress(RecursionError):
+        # The user's objects may raise anything when they are examined, and a guess must not fail a call.
+        with suppress(Exception):
             self._follow(function, [[one] for one in positional], {key: [named[key]] for key in named})
             for other in surveyed:
-                if other not in self._entered:
+                if other not in self._entered and may_use_files(uses(other.__code__)[0]):
                     self._follow(other, [], {}, is_direct=False)
 
     def add_script(self, body: Sequence[ast.stmt], file: str) -> None:
@@ -114,6 +118,7 @@ class Sought:
         results: Values = []
         for definition in definitions:
             nodes = list(ast.walk(definition))
+            self.size += len(nodes)
             scope = Scope(nodes, given, outer, self._enter)
             body = [definition.body] if isinstance(definition, ast.Lambda) else definition.body
             self._visit_all(body, scope, is_guarded=self._is_guarded)
@@ -173,7 +178,8 @@ class Sought:
             return
         self.read.update(map(posixpath.normpath, paths))
         if self._is_guarded or name in FORGIVING:
-            self._seek(paths or [ANY] * (self._is_guarded and name == "open"))
+            self._seek(paths)
+            self.is_unsure |= not paths and (self._is_guarded or bool(call.args))
 
     def _seek(self, paths: Iterable[str]) -> None:
         for path in map(posixpath.normpath, paths):
@@ -223,7 +229,7 @@ def _names_error(node: ast.expr) -> bool:
     return any(isinstance(each, ast.Name) and each.id in ERRORS for each in ast.walk(node))
 
 
-@lru_cache(32)
+@lru_cache(128)
 def _definitions(text: str) -> dict[tuple[str, int], list[Definition]]:
     """Return a file's functions by their names and first lines."""
     found: dict[tuple[str, int], list[Definition]] = {}

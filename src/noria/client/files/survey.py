@@ -72,7 +72,7 @@ def is_own(value: Any) -> bool:
 
 def attributes(value: object) -> dict[str, Any]:
     """Return an object's variables without running any of its code."""
-    with suppress(AttributeError, TypeError):
+    with suppress(Exception):
         return dict(object.__getattribute__(value, "__dict__"))
     return {}
 

@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import Future, InvalidStateError
 from typing import Any, TypeVar
 
-from noria.client.interrupts import awaited
+from noria.client.interrupts import awaited_result
 
 T = TypeVar("T")
 
@@ -33,9 +33,7 @@ class DependantFuture(Future[T]):
             raise InvalidStateError("the call has not ended yet; wait for result() first")
         raise InvalidStateError("the call never completed, so it has no receipt, log or fuel")
 
-    def result(self, timeout: float | None = None) -> T:
-        """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
-        return awaited(self, super().result, timeout)
+    result = awaited_result
 
     def running(self) -> bool:
         """Return whether the call's own unit is running."""

@@ -5,14 +5,18 @@ The report is a line of the log, because replicas compare their outputs, and a w
 
 from __future__ import annotations
 
+import builtins
 import glob
+import io
 import json
 import os
+import pathlib
 import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, update_wrapper
+from functools import cache, update_wrapper, wraps
+from types import ModuleType
 from typing import Any, Final
 
 SOUGHT: Final = "noria: looked for "
@@ -30,10 +34,6 @@ _PASSING: Final = ("os", "genericpath", "posixpath", "pathlib", "glob", __name__
 _UNRELATED: Final = ("importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache")
 _UNRELATED_FUNCTIONS: Final = ("realpath", "_joinrealpath", "resolve", "makedirs", "mkdir", "rmtree", "which")
 _GLOBBING: Final = re.compile(r"(?i)\w*glob\w*|_select_from|_iterate_directories|select_\w+")
-_EVENTS: Final = frozenset(
-    {"open", "os.listdir", "os.scandir", "glob.glob/2", "pathlib.Path.glob", "pathlib.Path.rglob"}
-    | {"sqlite3.connect"}
-)
 
 
 class _Record:
@@ -64,54 +64,72 @@ def reported() -> Iterator[None]:
 
 
 class _Watched:
-    """Stands for `os.stat` and its like, which raise no audit event. Like them, it never becomes a method."""
+    """Stands for a built-in function. Like that, it is pickled by name and never becomes a method.
 
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self._function = function
-        update_wrapper(self, function)
-        self.__module__ = "os"
+    An audit hook would be simpler, but it slows every use of `id`, and so `copy.deepcopy` by half.
+    """
 
-    def __call__(self, path: Any, *positional: Any, **named: Any) -> Any:
-        found: Any = False
+    def __init__(self, module: ModuleType, name: str, pattern: Callable[..., str]) -> None:
+        self._function = vars(module)[name]
+        self._pattern = pattern
+        update_wrapper(self, self._function)
+        self.__module__ = module.__name__
+
+    def __call__(self, *positional: Any, **named: Any) -> Any:
+        if self._pattern in (_opened, _listed, _globbed):
+            _note(self._pattern, positional, named)
         try:
-            found = self._function(path, *positional, **named)
-        finally:
-            if found is False and _records and named.get("dir_fd") is None:
-                _note("open", (path, None, os.O_RDONLY))
+            found = self._function(*positional, **named)
+        except Exception as error:
+            if self._pattern is _absent:
+                _note(_absent, positional, named)
+            # The user's traceback would end in this frame.
+            error.__traceback__ = None
+            raise
+        if found is False:
+            _note(_absent, positional, named)
         return found
 
     def __reduce__(self) -> str:
-        return self._function.__name__
+        return str(self._function.__name__)
 
 
 @cache
 def _install() -> None:
-    for name in ("stat", "lstat", "access"):
-        plain = vars(os)[name]
-        vars(os)[name] = _Watched(plain)
-        for able in (
-            os.supports_fd,
-            os.supports_dir_fd,
-            os.supports_follow_symlinks,
-            os.supports_effective_ids,
-        ):
-            if plain in able:
-                able.add(vars(os)[name])
-    sys.addaudithook(_audit)
+    abilities = os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids
+    patterns: dict[str, Callable[..., str]] = dict.fromkeys(("stat", "lstat", "access", "open"), _absent)
+    for name, pattern in (patterns | dict.fromkeys(("listdir", "scandir"), _listed)).items():
+        watched = _Watched(os, name, pattern)
+        for able in abilities:
+            if vars(os)[name] in able:
+                able.add(watched)
+        vars(os)[name] = watched
+    vars(builtins)["open"] = vars(io)["open"] = _Watched(io, "open", _opened)
+    vars(glob)["iglob"] = _Watched(glob, "iglob", _globbed)
+    _watch_method("glob", "")
+    _watch_method("rglob", "**/")
 
 
-def _audit(event: str, given: tuple[Any, ...]) -> None:
-    if event in _EVENTS and _records:
-        _note(event, given)
+def _watch_method(name: str, prefix: str) -> None:
+    method = getattr(pathlib.Path, name)
+
+    @wraps(method)
+    def watched(self: Any, pattern: Any, **named: Any) -> Any:
+        _note(_globbed, (f"{prefix}{pattern}",), {"root_dir": self, "recursive": True})
+        return method(self, pattern, **named)
+
+    setattr(pathlib.Path, name, watched)
 
 
-def _note(event: str, given: tuple[Any, ...]) -> None:
+def _note(describe: Callable[..., str], positional: tuple[Any, ...], named: dict[str, Any]) -> None:
     # Nothing here may disturb the call.
     with suppress(Exception):
         record = _records[0]
-        if not (pattern := _pattern(event, given)) or len(pattern) > PATTERN_LENGTH_MAX:
+        if len(record.own) == PATTERNS_MAX or named.get("dir_fd") is not None:
             return
-        is_own = _is_callers_own(is_listing=event.startswith("os."))
+        if not 0 < len(pattern := describe(*positional, **named)) <= PATTERN_LENGTH_MAX:
+            return
+        is_own = _is_callers_own(is_listing=describe is _listed)
         known = record.own if is_own else record.libraries
         if is_own is not None and pattern not in known and len(known) < PATTERNS_MAX:
             known[pattern] = None
@@ -120,23 +138,28 @@ def _note(event: str, given: tuple[Any, ...]) -> None:
                 _report([pattern])
 
 
-def _pattern(event: str, given: tuple[Any, ...]) -> str:
-    """Return what an event looks for, as the script would name it; nothing if that cannot be missed."""
-    if event == "glob.glob/2":
-        wanted = os.fsdecode(given[0])
-        wanted = wanted if given[1] else wanted.replace("**", "*")
-        return _as_in_script(os.path.join(glob.escape(os.fsdecode(given[2] or "")), wanted))  # noqa: PTH118
-    path = os.fsdecode("." if given[0] is None else given[0])
-    if event.startswith("pathlib."):
-        return _as_in_script(f"{glob.escape(path)}/{'**/' * event.endswith('rglob')}{given[1]}")
-    if event.startswith("os."):
-        return _as_in_script(f"{glob.escape(path)}/*")
-    replaces = event == "open" and given[2] & (os.O_TRUNC | os.O_EXCL)
-    name = "" if replaces or path in ("", ":memory:") else _as_in_script(path)
-    return glob.escape(name) if name and not name.endswith((".py", ".pyc")) and not _exists(path) else ""
+def _absent(path: Any, *_: object, **__: object) -> str:
+    name = os.fsdecode(path)
+    is_missed = name and not name.endswith((".py", ".pyc")) and not _exists(name)
+    return glob.escape(_as_in_script(name)) if is_missed else ""
+
+
+def _opened(file: Any, mode: str = "r", *_: object, **__: object) -> str:
+    return "" if "w" in mode or "x" in mode else _absent(file)
+
+
+def _listed(path: Any = None) -> str:
+    return _globbed("*", root_dir=path)
+
+
+def _globbed(pathname: Any, *, root_dir: Any = None, recursive: bool = False, **_: object) -> str:
+    pattern = os.fsdecode(pathname)
+    folder = glob.escape(os.fsdecode("." if root_dir is None else root_dir))
+    return _as_in_script(os.path.join(folder, pattern if recursive else pattern.replace("**", "*")))  # noqa: PTH118
 
 
 def _as_in_script(path: str) -> str:
+    """Return a path as the script would name it; nothing if it belongs to the jail."""
     path = os.path.abspath(path)  # noqa: PTH100
     if _JAILS_OWN.match(path) or path.startswith(f"{sys.base_prefix}/"):
         return ""
@@ -157,7 +180,7 @@ def _is_callers_own(*, is_listing: bool) -> bool | None:
         if not is_own and (package.partition(".")[0] in _UNRELATED or name in _UNRELATED_FUNCTIONS):
             return None
         if is_passing and is_listing and (package == "glob" or _GLOBBING.fullmatch(name)):
-            # Its own event has the pattern.
+            # The pattern is noted already.
             return None
         if not is_passing:
             return is_own
