@@ -175,6 +175,7 @@ LEFT = {
     "task of a pool": lambda: kept(FORK.Pool(1)).apply_async(time.sleep, [60]).ready(),
     "'/tmp/out/a.csv' is": lambda: os.system("mkdir /tmp/out; echo 1 > /tmp/out/a.csv"),
     "'~/model.bin' is": lambda: (Path.home() / "model.bin").write_text("1"),
+    "'/tmp/tmp_results' is": lambda: Path("/tmp/tmp_results").write_text("1"),
     "'/dev/shm/a' is": lambda: Path("/dev/shm/a").write_text("1"),
 }
 

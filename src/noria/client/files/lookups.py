@@ -12,6 +12,7 @@ import threading
 import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -196,7 +197,7 @@ class Lookups:
             return WRITTEN.format(missing)
         outputs = list(_OUTPUTS)
         for folder in outputs:
-            is_near = folder == self._output or folder.is_relative_to(Path.cwd())
+            is_near = folder == self._output or _is_below_current(folder)
             if is_near and (missing := search.saved([*patterns, *vague], folder, own)):
                 return WRITTEN.format(missing)
         missing = search.here(patterns, outputs)
@@ -206,6 +207,12 @@ class Lookups:
         is_first = (kind, category) not in self._warned
         self._warned.add((kind, category))
         return is_first
+
+
+def _is_below_current(folder: Path) -> bool:
+    with suppress(OSError):
+        return folder.is_relative_to(Path.cwd())
+    return False
 
 
 def patterns_of(sought: Sought, texts: Iterable[str]) -> list[str]:

@@ -23,6 +23,8 @@ CODE: Final = (".py", ".pyc", ".ipynb", "__pycache__")
 """A listing has these in any project, so only a pattern with such an end asks for them."""
 ENTRIES_MAX: Final = 20_000
 """Number of names that one search reads from the disk."""
+STEPS_MAX: Final = 100_000
+"""Number of comparisons with known names in one search."""
 PARTS_MAX: Final = 32
 
 
@@ -32,6 +34,7 @@ class Search:
     def __init__(self, source: FolderSource | None, *, may_list: bool = True) -> None:
         self._source = source
         self._entries_left = ENTRIES_MAX * may_list
+        self._steps_left = STEPS_MAX
 
     def here(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> str:
         """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
@@ -57,11 +60,20 @@ class Search:
         """Return a missing file among these. A listing does not miss the `own` files of the call."""
         for pattern in _usable(patterns):
             parts = _parts(pattern)
-            candidates = names if WILD.search(pattern) else [pattern] * (pattern in names)
-            matches = (name for name in candidates if _fits(name.split("/"), parts))
+            is_wild = WILD.search(pattern) and self._steps_left > 0
+            candidates = names if is_wild else [pattern] * (pattern in names)
+            matches = (name for name in candidates if self._fits(name.split("/"), parts))
             if not pattern.startswith("/") and (found := self._first(matches, pattern, own)):
                 return found
         return ""
+
+    def _fits(self, names: Sequence[str], parts: Sequence[str]) -> bool:
+        self._steps_left -= 1
+        if not names or not parts or self._steps_left < 0:
+            return not names and not parts
+        if parts[0] == "**":
+            return len(parts) == 1 or any(self._fits(names[at:], parts[1:]) for at in range(len(names)))
+        return fnmatchcase(names[0], parts[0]) and self._fits(names[1:], parts[1:])
 
     def _first(self, names: Iterable[str], pattern: str, own: Collection[str]) -> str:
         seen = own if WILD.search(pattern) else ()
@@ -110,13 +122,3 @@ def _parts(pattern: str) -> list[str]:
 def _is_listed(name: str, part: str) -> bool:
     is_wanted = name.startswith(".") <= part.startswith(".") and name.endswith(CODE) <= part.endswith(CODE)
     return is_wanted and fnmatchcase(name, part)
-
-
-def _fits(names: Sequence[str], parts: Sequence[str]) -> bool:
-    if not names or not parts:
-        return not names and not parts
-    if parts[0] == "**":
-        return len(parts) == 1 or any(
-            _fits(names[at:], parts[1:]) for at in range(min(len(names), PARTS_MAX))
-        )
-    return fnmatchcase(names[0], parts[0]) and _fits(names[1:], parts[1:])

@@ -50,7 +50,7 @@ RUNNER = "--runner"
 GRACE_SECONDS = 1.0
 """How long a call's last tasks and processes may take to end. Helpers of libraries end with their pipes."""
 SCRATCH_FOLDERS_MAX = 200
-CACHES = re.compile(r"(?i)^\.|^r?tmp\w{6,10}\b|cache|noria|lock$|^(joblib|blender|torch)_|^quit\.blend$")
+CACHES = re.compile(r"^\.|^tmp[a-z\d]\w{7}\b|cache|[-_]noria$|\.lock$|^(joblib_|blender_|quit\.blend)")
 """The names of what libraries leave in scratch space. The jail's user is ``noria``."""
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
