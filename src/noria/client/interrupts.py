@@ -14,19 +14,19 @@ REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True)
 _INTERRUPTED: Final[weakref.WeakSet[Future[Any]]] = weakref.WeakSet()
 
 
-def awaited_result(future: Future[T], timeout: float | None = None) -> T:
+def awaited_result(self: Future[T], timeout: float | None = None) -> T:
     """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
-    if _INTERRUPTED and not future.done():
-        earlier = [one for one in _INTERRUPTED if one is not future and not one.done()]
+    if _INTERRUPTED and not self.done():
+        earlier = [one for one in _INTERRUPTED if one is not self and not one.done()]
         _INTERRUPTED.clear()
         if earlier:
             _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
     try:
-        return Future.result(future, timeout)
+        return Future.result(self, timeout)
     except BaseException as error:
         # In a script, the interrupt goes on to close the executor.
-        if isinstance(error, KeyboardInterrupt) and hasattr(sys, "ps1") and not future.done():
-            _INTERRUPTED.add(future)
+        if isinstance(error, KeyboardInterrupt) and hasattr(sys, "ps1") and not self.done():
+            _INTERRUPTED.add(self)
             _say(f"the call runs on: {REMEDY}")
         # This frame would not help the user, and would keep the future in a cycle.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
