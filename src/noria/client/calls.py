@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
@@ -81,7 +81,7 @@ class PreparedFunction:
         self._wrapped: CapturedFunction | None = None
         self._is_apart = caller is CALL_APART
         if caller is not None and self.runtime != SCIENCE:
-            self._wrapped = _briefly(choice.capture, partial(caller, function))
+            self._wrapped = _briefly(choice.capture, function, caller)
         self._function, self._choice, self._streams = function, choice, streams
         part = self._captured.part
         own = part.replace(packed_modules(), b"") if self.runtime == SCIENCE else part
@@ -201,12 +201,14 @@ def _briefly(serialise: Callable[..., T], *arguments: object) -> T:
 def conclusion(name: str, call: Call) -> Callable[..., Any]:
     """Return a function that decodes a unit's outcome: it returns the call's result or raises its error."""
     classes, filters = call.classes, CallersFilters(call.runtime)
+    tables, unsent = call.tables, call.unsent
     finish = positions_finisher(name, call)
 
     def conclude(outcome: Outcome, receive: Callable[..., object] | None = None) -> Any:
         if outcome.status != Status.OK:
             raise failure(name, outcome.status, outcome.fuel, outcome.seconds, outcome.log)
         filters.check(name, outcome.log)
-        return finish(decode_result(outcome.output, classes, receive=receive), outcome.output)
+        value = decode_result(outcome.output, classes, receive=receive, tables=tables, unsent=unsent)
+        return finish(value, outcome.output)
 
     return conclude

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import os
 import weakref
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
@@ -38,6 +38,7 @@ from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.submissions import Submissions
 from noria.primitives.types import FUEL_MAX
+from noria.work.call_setup import CallSetup, call_setup
 from noria.work.folders import compiled_folder
 from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.runtimes import Runtime, ensure_installed
@@ -85,6 +86,11 @@ class LocalExecutor(Executor):
         The folder for the files that calls write. No existing file is overwritten.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`.
+    initializer, initargs
+        A function that each unit calls with these arguments before its first call, which sees the globals
+        that it sets.
+    env
+        The environment variables of the calls. They get none of this process's.
 
     Raises
     ------
@@ -111,6 +117,9 @@ class LocalExecutor(Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         trust_results: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        env: Mapping[str, str] | None = None,
     ) -> None:
         workers = len(os.sched_getaffinity(0)) if max_workers is None else max_workers
         if workers <= 0:
@@ -119,7 +128,9 @@ class LocalExecutor(Executor):
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
         self._streams = RandomStreams(seed)
         self._files = ExecutorFiles(files, output)
-        self._choice = RuntimeChoice(runtime, packages, (files, output) != (None, None))
+        setup = call_setup(env, initializer, initargs)
+        has_folder = (files, output) != (None, None)
+        self._choice = RuntimeChoice(runtime, packages, has_folder, setup, is_seeded=seed is not None)
         self._files.lookups.packages = self._choice.packages
         self._objects = ReturnedObjects(self._choice.packages, trusts=trust_results)
         self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
@@ -162,12 +173,15 @@ class LocalExecutor(Executor):
         self._calls.check_open()
         return self._submit(fn, *self._files.submitted(fn, args, kwargs))
 
-    def _submit(self, fn: Callable[..., T], arguments: Arguments, files: UnitFiles) -> CallFuture[T]:
+    def _submit(
+        self, fn: Callable[..., T], arguments: Arguments, files: UnitFiles, setup: CallSetup | None = None
+    ) -> CallFuture[T]:
         def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[T]:
             files.catch_up(has_folder=self._files.has_folder(function.kind))
             return self._start(function, partial(function.call, *arguments), files)
 
-        prepare = partial(PreparedFunction, choice=self._choice, streams=self._streams)
+        choice = self._choice if setup is None else self._choice.with_setup(setup)
+        prepare = partial(PreparedFunction, choice=choice, streams=self._streams)
         return self._calls.graph.submit(CallFuture, prepare, fn, arguments, start)
 
     def submit_prompt(self, model: str, prompt: Prompt, **sampling: Unpack[Sampling]) -> CallFuture[str]:
@@ -305,7 +319,7 @@ class LocalExecutor(Executor):
                 arguments += [argument] if compare else []
             if compare:
                 calls = [sample_call(*each) for each in zip(arguments, futures, strict=True)]
-                comparison = compare_calls(fn, calls)
+                comparison = compare_calls(fn, calls, self._choice.options.setup)
             for future in futures if not compare else ():
                 future.result()
         finally:

@@ -14,7 +14,7 @@ It runs ordinary functions. `docs/guide/executor.md` lists the differences from 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from functools import partial
 from types import TracebackType
@@ -42,7 +42,9 @@ from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
+from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
+from noria.work.call_setup import call_setup
 from noria.work.files.source import FolderSource
 from noria.work.functions import STANDARD
 from noria.work.functions import Arguments as CallArguments
@@ -63,6 +65,10 @@ __all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 
 CALLS_AT_ONCE: Final = 64
 """The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
+PUBLIC_ENV: Final = (
+    "is part of each call's input, which a block of a public job may publish for ever: pass public=False, "
+    "or confidential= to hide it from the miners too"
+)
 
 
 class Executor(futures.Executor):
@@ -131,6 +137,12 @@ class Executor(futures.Executor):
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`. **This lets the
         miners run code on this machine.** See `docs/guide/objects.md`.
+    initializer, initargs
+        A function that each unit calls with these arguments before its first call, which sees the globals
+        that it sets.
+    env
+        The environment variables of the calls. They get none of this process's. The miners can read them, so
+        the job must not be `public`.
 
     Raises
     ------
@@ -173,6 +185,9 @@ class Executor(futures.Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         trust_results: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        env: Mapping[str, str] | None = None,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
         from noria.client.base_executor import BaseExecutor
@@ -181,6 +196,7 @@ class Executor(futures.Executor):
 
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
+        setup = call_setup(env, initializer, initargs)
         self._streams = RandomStreams(seed, is_sealed=confidential is not None)
         self._files = ExecutorFiles(files, output, is_confidential=confidential is not None)
         console = console_for(progress)
@@ -203,7 +219,8 @@ class Executor(futures.Executor):
             confidential=confidential,
         )
         self._packages = packages if isinstance(packages, str) else tuple(packages)
-        self._choice = RuntimeChoice(runtime, self._packages, (files, output) != (None, None))
+        has_folder = (files, output) != (None, None)
+        self._choice = RuntimeChoice(runtime, self._packages, has_folder, setup, is_seeded=seed is not None)
         self._files.lookups.packages = self._packages
         objects = ReturnedObjects(
             self._choice.packages, trusts=trust_results, is_confidential=confidential is not None
@@ -211,6 +228,8 @@ class Executor(futures.Executor):
         settings = settings_of(
             budget, options, runtime=runtime or self._choice.name, warns_of_waits=console is None
         )
+        if setup.env and settings.public:
+            raise InvalidOption("env", PUBLIC_ENV)
         self.choice = settings.choice
         self._fuel_limit, self._runtime = fuel_limit, runtime
         self._max_workers = CALLS_AT_ONCE
@@ -442,8 +461,16 @@ class Executor(futures.Executor):
 
         limit = self._fuel_limit or FUEL_LIMIT_LONG
         runtime = self._runtime or self._choice.name
+        options = self._choice.options
         with LocalExecutor(
-            fuel_limit=limit, runtime=runtime, packages=self._packages, progress=False
+            fuel_limit=limit,
+            runtime=runtime,
+            packages=self._packages,
+            progress=False,
+            seed=0 if options.is_seeded else None,
+            initializer=options.setup.initializer,
+            initargs=options.setup.initargs,
+            env=dict(options.setup.env),
         ) as local:
             measured = local._estimate(fn, sample, self._files, compare=compare)
         for fuel in (round(measured.fuel.least), round(measured.fuel.most)):

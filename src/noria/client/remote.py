@@ -214,7 +214,9 @@ class Remote(Pickled):
             name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
         }
         # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
-        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(USE_WATCHED, (arguments, {}), UnitFiles())
+        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(
+            USE_WATCHED, (arguments, {}), UnitFiles(), self._pickle.setup
+        )
         try:
             if future.exception() is None or future.record is not None:
                 print(future.log, end="")

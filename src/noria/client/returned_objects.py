@@ -71,7 +71,9 @@ class Conclusion:
         def receive(name: object, data: object, position: object, numbers: object) -> object:
             if not (call.has_pickles and type(name) is str and type(data) is bytes):
                 raise MalformedResult("malformed result: an unexpected object")
-            content = Pickle(name, data, call.code.find(position, numbers), call.runtime, packages)
+            content = Pickle(
+                name, data, call.code.find(position, numbers), call.runtime, packages, call.setup
+            )
             if self._objects.trusts:
                 return Remote(content).load()
             # The decoder passes parts to libraries, and an empty `Remote` cannot start units for them.

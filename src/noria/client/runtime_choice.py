@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import copy
+import sys
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 from noria.work import package_guest
+from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.recipes import guest_function
+from noria.work.capture.state.survey import Options
 from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
 from noria.work.runtimes import Runtime, pinned
 
@@ -20,6 +25,8 @@ class RuntimeChoice:
     ----------
     name
         The runtime of all calls; None while each call may choose.
+    options
+        What the capture needs of the executor's other options.
     packages, bundle
         The names and the archive of the packages that are sent with each function; empty if there are none.
 
@@ -32,10 +39,18 @@ class RuntimeChoice:
     """
 
     def __init__(
-        self, runtime: Runtime | str | None, packages: Iterable[str], has_folder: bool = False
+        self,
+        runtime: Runtime | str | None,
+        packages: Iterable[str],
+        has_folder: bool = False,
+        setup: CallSetup = NO_SETUP,
+        *,
+        is_seeded: bool = False,
     ) -> None:
         self.name: str | None = None
         self.bundle = b""
+        self.options = Options(setup=setup, is_seeded=is_seeded)
+        self._own: frozenset[str] = frozenset()
         self._guest = STANDARD.with_folder() if has_folder else STANDARD
         if runtime is not None:
             self.fix(runtime.name if isinstance(runtime, Runtime) else pinned(str(runtime)).name)
@@ -48,6 +63,8 @@ class RuntimeChoice:
 
             packed = bundle(names, self._guest)
             self.bundle, self._guest = packed.data, packed.guest
+            self._own = packed.own
+            self.options = replace(self.options, first=(MOUNT, (self.bundle,)))
             if packed.guest.is_science:
                 self.name = self.select(f"package {', '.join(names)}", SCIENCE.runtime)
 
@@ -68,6 +85,18 @@ class RuntimeChoice:
             )
         return self.name or needed
 
-    def capture(self, function: Callable[..., Any]) -> CapturedFunction:
-        """Capture a function together with the packages, or raise `CannotTravel`."""
-        return capture(function, self._guest, first=(MOUNT, (self.bundle,)) if self.bundle else None)
+    def with_setup(self, setup: CallSetup) -> RuntimeChoice:
+        """Return the same choice with another environment and initializer."""
+        other = copy.copy(self)
+        other.options = replace(self.options, setup=setup)
+        return other
+
+    def capture(
+        self, function: Callable[..., Any], caller: Callable[..., Any] | None = None
+    ) -> CapturedFunction:
+        """Capture a function together with the packages and the setup, or raise `CannotTravel`."""
+        guest = self._guest
+        # A package that is not loaded has no state, so the call can import it.
+        if loaded := self._own and frozenset(name for name in self._own if name in sys.modules):
+            guest = replace(guest, packages=guest.packages - loaded, own=loaded)
+        return capture(function, guest, self.options, caller)

@@ -16,27 +16,40 @@ import copy
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
+from noria.work import state_guest
+from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture import archive
 from noria.work.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
 from noria.work.capture.data_warnings import warn_of_data
 from noria.work.capture.data_writer import CyclicValue, shared_within
 from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.work.capture.libraries import LibraryVersionDiffers
-from noria.work.capture.origins import CannotTravel, GuestModules, ImportNotSent, target_packages
+from noria.work.capture.origins import (
+    CannotTravel,
+    GuestModules,
+    ImportNotSent,
+    attribute_of,
+    target_packages,
+)
 from noria.work.capture.pickled import SentCode, code_of
 from noria.work.capture.source_edits import PASSES_POSITIONS
 from noria.work.capture.source_positions import SOURCES
+from noria.work.capture.state.sending import unsent_of
+from noria.work.capture.state.survey import GUEST, NO_OPTIONS, Options
 from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.patch_code import patch_steps
 from noria.work.results.decode import MalformedResult, RemoteError, RemoteTraceback, decode_result
+from noria.work.results.misses import NOTHING_UNSENT, Unsent
+from noria.work.results.notices import SandboxWarning
+from noria.work.results.tables import own_tables
 from noria.work.science_guest import layout
 from noria.work.science_guest.libraries import is_library_class
 
@@ -64,7 +77,7 @@ SCIENCE: Final = STANDARD.with_science()
 NO_CODE: Final = SentCode(0, {}, ())
 
 Arguments = tuple[Sequence[object], Mapping[str, object]]
-FirstCall = tuple[Callable[..., Any], tuple[object, ...]]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +98,12 @@ class Call:
     """The functions and classes that a returned pickle may refer to."""
     has_pickles: bool = False
     """Whether the unit pickles the objects that it cannot encode. See `noria.work.objects`."""
+    tables: Mapping[str, type] = field(default_factory=dict)
+    """The user's subclasses of pandas' tables, for `decode_result`."""
+    unsent: Unsent = NOTHING_UNSENT
+    """What stayed behind, with which `decode_result` explains the call's misses."""
+    setup: CallSetup = NO_SETUP
+    """The environment and initializer, which the objects that the call returns need too."""
 
     @property
     def archive(self) -> bytes:
@@ -109,6 +128,7 @@ class CapturedFunction:
 
     __slots__ = (
         "__weakref__",
+        "_afresh",
         "_capture",
         "_code",
         "_graph",
@@ -139,6 +159,7 @@ class CapturedFunction:
         self._head = layout.pack_head(part) if guest.is_science else archive.join(part, b"")
         self._capture = capture_again
         self._science: CapturedFunction | None = None
+        self._afresh: CapturedFunction | None = None
 
     @property
     def digest(self) -> Hash32:
@@ -181,12 +202,20 @@ class CapturedFunction:
         ArchiveTooLarge
             If the function and its arguments exceed the archive's size limit.
         """
-        arguments = positional, named or {}
+        return self._with_own_packages(lambda captured: captured._call((positional, named or {})))
+
+    def _call(self, arguments: Arguments) -> Call:
         if not self._guest.is_science:
             with _suppress_refusal():
                 part, graph = self._arguments(arguments, Buffers())
                 archive.check_size(len(self._head) + len(part))
-                return Call((self._head, part), graph.classes, code=self._sent([code_of(graph)]))
+                return Call(
+                    (self._head, part),
+                    graph.classes,
+                    code=self._sent([code_of(graph)]),
+                    unsent=unsent_of(self._graph, [graph]),
+                    setup=graph.options.setup,
+                )
         return self.for_science()._science_call([arguments], is_group=False, fuel=None)
 
     def group(self, calls: Sequence[Sequence[object]], fuel: int | None = None) -> Call:
@@ -202,7 +231,17 @@ class CapturedFunction:
             The fuel after which the unit begins no further call. The unit's result is then the list of
             results so far, and whether the next call raised. Without `fuel`, it is the list of all results.
         """
-        return self.for_science()._science_call([(call, {}) for call in calls], is_group=True, fuel=fuel)
+        arguments: list[Arguments] = [(call, {}) for call in calls]
+        return self._with_own_packages(
+            lambda captured: captured.for_science()._science_call(arguments, is_group=True, fuel=fuel)
+        )
+
+    def _with_own_packages(self, encode: Callable[[CapturedFunction], Call]) -> Call:
+        def afresh() -> Call:
+            self._afresh = self._afresh or self._capture(self._guest.importing_own())
+            return encode(self._afresh)
+
+        return _or_afresh(self._guest, partial(encode, self), afresh)
 
     def for_science(self) -> CapturedFunction:
         """Return this function for the scientific runtime, from the same snapshot if that is complete."""
@@ -224,19 +263,29 @@ class CapturedFunction:
         buffers = self._graph.buffers.fork(GROUP_BUFFER_MIN if len(calls) > 1 else BUFFER_MIN)
         parts: list[bytes] = []
         classes: dict[str, type] = {}
-        codes = []
+        walks = []
         passes = _passes_positions(self._graph)
         for arguments in calls:
             part, graph = self._arguments(arguments, buffers, classes)
             parts.append(part)
-            codes.append(code_of(graph))
+            walks.append(graph)
             classes |= graph.classes
             passes |= _passes_positions(graph)
         tail = archive.pack_tail(buffers, parts, is_group, fuel)
         pieces = (self._head, *(buffer.data for buffer in buffers.numbers), tail)
         archive.check_size(sum(map(len, pieces)))
         shared = 1 + len(self._graph.buffers)
-        return Call(pieces, _returnable(classes), self.runtime, shared, passes, self._sent(codes))
+        return Call(
+            pieces,
+            _returnable(classes),
+            self.runtime,
+            shared,
+            passes,
+            self._sent([code_of(graph) for graph in walks]),
+            tables=own_tables(classes),
+            unsent=unsent_of(self._graph, walks),
+            setup=self._graph.options.setup,
+        )
 
     def _sent(self, arguments: list[dict[int, object]]) -> SentCode:
         return SentCode(len(self._graph.steps), self._code, tuple(arguments))
@@ -255,7 +304,7 @@ class CapturedFunction:
             graph.classes.update(earlier or {})
             graph.expect_globals()
             data = graph.encode_raw((tuple(positional), dict(named)), "", f"the arguments of {self.name}")
-            graph.finish()
+            graph.finish(data)
             return graph, data
 
         try:
@@ -276,7 +325,10 @@ class CapturedFunction:
 
 
 def capture(
-    function: Callable[..., Any], guest: GuestModules = STANDARD, *, first: FirstCall | None = None
+    function: Callable[..., Any],
+    guest: GuestModules = STANDARD,
+    options: Options = NO_OPTIONS,
+    caller: Callable[..., Any] | None = None,
 ) -> CapturedFunction:
     """Serialise a function and its dependencies.
 
@@ -291,8 +343,10 @@ def capture(
     guest
         The modules that the runtime provides. If they do not suffice, the function is captured for the
         scientific runtime: see `CapturedFunction.runtime`.
-    first
-        A function and its arguments, which the sandbox calls before it builds anything else.
+    options
+        The packages, environment and initializer of the executor.
+    caller
+        A function that the unit calls instead, with `function` before its other arguments.
 
     Raises
     ------
@@ -306,10 +360,38 @@ def capture(
     """
     if not callable(function):
         raise CannotTravel(repr(function)[:80], "it cannot be called", "pass a function", "")
-    if not guest.is_science:
-        with _suppress_refusal():
-            return _capture(function, first, guest)
-    return _capture(function, first, guest.with_science())
+    name = str(attribute_of(function, "__qualname__") or type(function).__qualname__)
+    if (initializer := options.setup.initializer) is not None:
+        # It runs after the steps of the arguments, which may bind further globals.
+        function = partial(GUEST(state_guest.initialized), [(initializer, options.setup.initargs)], function)
+    if caller is not None:
+        function = partial(caller, function)
+
+    def on_either_runtime(guest: GuestModules) -> CapturedFunction:
+        if not guest.is_science:
+            with _suppress_refusal():
+                return _capture(function, name, options, guest)
+        return _capture(function, name, options, guest.with_science())
+
+    return _or_afresh(
+        guest, partial(on_either_runtime, guest), lambda: on_either_runtime(guest.importing_own())
+    )
+
+
+def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callable[[], T]) -> T:
+    """Send the user's named packages with their state, or else let the call import them, with a warning."""
+    try:
+        return with_state()
+    except (UnencodableValue, archive.ArchiveTooLarge) as error:
+        if not guest.own:
+            raise
+        cause = str(error)
+    made = afresh()
+    text = (
+        f"a call imports {', '.join(sorted(guest.own))} afresh, without what this process has changed there"
+    )
+    warnings.warn(f"{text}, because {cause}", SandboxWarning, stacklevel=1)
+    return made
 
 
 def _passes_positions(graph: FunctionCapture) -> bool:
@@ -318,20 +400,22 @@ def _passes_positions(graph: FunctionCapture) -> bool:
     return PASSES_POSITIONS in graph.traits or any(map(SOURCES.fullmatch, imported))
 
 
-def _capture(function: Callable[..., Any], first: FirstCall | None, guest: GuestModules) -> CapturedFunction:
-    name = str(getattr(function, "__qualname__", None) or type(function).__qualname__)
-
+def _capture(
+    function: Callable[..., Any], name: str, options: Options, guest: GuestModules
+) -> CapturedFunction:
     def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
-        graph = FunctionCapture(guest, hints)
+        graph = FunctionCapture(guest, hints, options)
         if guest.is_science:
             graph.steps += patch_steps()
-        if first is not None:
+        if options.setup.env:
+            graph.add_call("env", "", GUEST(state_guest.set_environment), options.setup.env)
+        if (first := options.first) is not None:
             graph.visit(first[0], "")
             graph.drain()
             graph.add_call("the packages", "", first[0], *first[1])
         graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
-        graph.finish()
+        graph.finish(entry)
         graph.aliases.index(graph)
         return graph, entry
 
@@ -346,7 +430,7 @@ def _capture(function: Callable[..., Any], first: FirstCall | None, guest: Guest
     warn_of_data(name, graph, graph, entry)
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
-    return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, first))
+    return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, name, options))
 
 
 @contextmanager
@@ -402,5 +486,7 @@ def _walk_until_stable(
                     ImportNotSent,
                     stacklevel=1,
                 )
+            for notice in graph.notices:
+                warnings.warn(notice, SandboxWarning, stacklevel=1)
             return graph, data
         hints = next_hints

@@ -21,6 +21,7 @@ from noria.client.errors import UnitFailed
 from noria.client.estimates.mismatch import CLOSED, OVERFLOW, ROUNDING, TYPE
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.futures import CallFuture
+from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.results.decode import RemoteError, printable
 from noria.work.workers import MachineFailure
 
@@ -144,7 +145,9 @@ def sample_call(argument: object, future: CallFuture[Any]) -> SampleCall:
     return SampleCall(argument, future.result() if error is None else None, error, future.seconds)
 
 
-def compare_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall]) -> Comparison:
+def compare_calls(
+    function: Callable[[Any], Any], calls: Sequence[SampleCall], setup: CallSetup = NO_SETUP
+) -> Comparison:
     """Repeat the calls, in order, in a fork of this process and compare the results.
 
     In a fork the function sees the current state, but cannot change this process's memory or hang it. Its
@@ -152,7 +155,7 @@ def compare_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall]) -
     """
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)
-    process = context.Process(target=_make_calls, args=(function, calls, sender), name="noria-compare")
+    process = context.Process(target=_make_calls, args=(function, calls, setup, sender), name="noria-compare")
     with warnings.catch_warnings():
         # Python warns that the child may deadlock on another thread's lock. Every wait below has a timeout.
         warnings.simplefilter("ignore", DeprecationWarning)
@@ -195,12 +198,17 @@ def _next_answer(
     return Difference(_text(call.argument), native, _outcome(call.result, call.error)), False
 
 
-def _make_calls(function: Callable[[Any], Any], calls: Sequence[SampleCall], sender: Connection) -> None:
+def _make_calls(
+    function: Callable[[Any], Any], calls: Sequence[SampleCall], setup: CallSetup, sender: Connection
+) -> None:
     """Run the calls in the child process and send each comparison to the parent."""
     try:
         # Do not finalise the parent's garbage in the child.
         gc.freeze()
         _drop_output()
+        os.environ.update(setup.env)
+        if setup.initializer is not None:
+            setup.initializer(*setup.initargs)
         for call in calls:
             # The function may change its argument.
             argument = _text(call.argument)

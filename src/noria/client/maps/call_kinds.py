@@ -7,6 +7,8 @@ from functools import partial
 from types import CodeType
 from typing import Any
 
+from noria.work.capture.origins import attribute_of
+
 
 def kind_of(function: Callable[..., Any]) -> Hashable:
     """Return a function's code object, or its qualified name if it has none."""
@@ -14,8 +16,8 @@ def kind_of(function: Callable[..., Any]) -> Hashable:
     while isinstance(found, partial):
         found = found.func
     method = vars(type(found)).get("__call__")
-    for holder in (found, getattr(found, "__func__", None), method):
-        code = getattr(holder, "__code__", None)
+    for holder in (found, attribute_of(found, "__func__"), method):
+        code = attribute_of(holder, "__code__")
         if isinstance(code, CodeType):
             return code
-    return getattr(found, "__module__", None), getattr(found, "__qualname__", type(found).__qualname__)
+    return attribute_of(found, "__module__"), attribute_of(found, "__qualname__", type(found).__qualname__)

@@ -16,6 +16,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from noria.work import class_guest
+from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import Recipe, guest_function, is_standard, plain_value
 from noria.work.guest.encoder import SCALARS
 from noria.work.guest.kinds import HEAP_TYPE, is_ordinary
@@ -176,7 +177,7 @@ def _namespace(kind: type, name: str, annotated: dict[str, Any] | None) -> dict[
 
 def _is_of_typing(value: Any) -> bool:
     """Whether `typing` added this attribute to a protocol."""
-    function = getattr(value, "__func__", value)
+    function = attribute_of(value, "__func__", value)
     return isinstance(function, FunctionType) and function.__module__ == "typing"
 
 
@@ -302,7 +303,7 @@ def _is_generated(value: Any) -> bool:
     """Whether `dataclasses` generated this attribute."""
     if not isinstance(value, FunctionType):
         return value is None or isinstance(value, tuple)
-    inner = getattr(value, "__wrapped__", value)
+    inner: object = attribute_of(value, "__wrapped__", value)
     return inner.__code__.co_qualname.startswith("__create_fn__.") or inner.__module__ == "dataclasses"
 
 
@@ -328,7 +329,8 @@ def _named_tuple(kind: Any, annotated: dict[str, Any] | None) -> Recipe:
 
 def _is_same(value: Any, usual: Any) -> bool:
     """Whether an attribute of a named tuple is still the one that `collections` generated."""
-    value, usual = getattr(value, "__func__", value), getattr(usual, "__func__", usual)
+    value = attribute_of(value, "__func__", value)
+    usual = attribute_of(usual, "__func__", usual)
     if isinstance(value, FunctionType) and isinstance(usual, FunctionType):
         made_for = str(value.__globals__.get("__name__"))
         return made_for.startswith("namedtuple_") or made_for == "collections"
@@ -382,7 +384,7 @@ def _enumeration(kind: Any, name: str) -> Recipe:
 
 def _is_users(value: Any) -> bool:
     """Whether a function is defined outside the standard library."""
-    function = getattr(value, "__func__", value)
+    function = attribute_of(value, "__func__", value)
     return isinstance(function, FunctionType) and not is_standard(function)
 
 

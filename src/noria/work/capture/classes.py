@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 
 HOOK: Final = "__init_subclass__"
+HYDRAS: Final = frozenset({"hydra", "now"})
+"""The resolvers of OmegaConf that stay here, with all of Hydra and its paths. A call that needs one fails."""
 
 
 def visit_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
@@ -179,6 +181,11 @@ def _add_attribute(
     what = f"class {kind.__qualname__}"
     if callee is type.__setattr__:
         what = f"attribute {arguments[0]!r} of {what}"
+    if kind.__module__ == "omegaconf.basecontainer" and arguments[:1] == ("_resolvers",):
+        arguments = (
+            "_resolvers",
+            {name: one for name, one in vars(kind)["_resolvers"].items() if name not in HYDRAS},
+        )
     graph.may_lock, mark = True, graph.mark()
     try:
         graph.add_call(what, needed_by, callee, kind, *arguments)

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from types import FunctionType
+import datetime
+import time
+from functools import lru_cache
+from types import BuiltinMethodType, FunctionType
 
+from noria.primitives.syntax import parse_quietly
+from noria.work.capture import source_clocks
 from noria.work.capture.functions import is_users
 from noria.work.capture.graph import FunctionCapture
 from noria.work.capture.source import FunctionSource, function_source
 from noria.work.capture.source_edits import has_other_order, orders_data
 from noria.work.capture.source_warnings import EVALUATORS, Risk, has_hash
+from noria.work.capture.state.survey import Source
 from noria.work.guest import container
 
 
@@ -22,8 +28,18 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
             if isinstance(value, FunctionType) and is_users(str(value.__globals__.get("__name__")), walk)
         ]
 
+    for source in walk.sources[len(function.sources) if walk is not function else 0 :]:
+        if source.is_users and not source_clocks.NAMES.isdisjoint(source.uses.all_names):
+            _warn_of_clocks(source)
     if id(hash) in walk.numbers and (walk is function or id(hash) not in function.numbers):
         Risk.HASH.warn(name)
+    for value in walk.kept[len(function.kept) if walk is not function else 0 :]:
+        if (
+            type(value) is BuiltinMethodType
+            and value.__name__ in source_clocks.PRESENT
+            and _is_called(value, walk)
+        ):
+            Risk.DATE.warn(name)
     values = (step[-1] for step in walk.steps if step[0] in (container.GLOBAL, container.FILL))
     if any(map(has_hash, (data, *values))) and (
         id(eval) in walk.numbers
@@ -33,3 +49,34 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         Risk.HASH.warn(name)
     if any(map(has_other_order, walk.seen.sets)) and any(orders_data(source.text) for source in sources()):
         Risk.SET_ORDER.warn(name)
+
+
+def _warn_of_clocks(source: Source) -> None:
+    values = [(name, source.names.get(name)) for name in source.uses.names]
+    classes = frozenset(name for name, one in values if type(one) is type and issubclass(one, datetime.date))
+    moments = frozenset(
+        name for name, one in values if type(one) is float and one > source_clocks.EPOCH_SECONDS_MIN
+    )
+    for risk in _clock_risks(source.text, classes, moments, time.tzname):
+        risk.warn(source.label)
+
+
+@lru_cache(maxsize=1024)
+def _clock_risks(text: str, classes: frozenset[str], moments: frozenset[str], zone: object) -> list[Risk]:
+    tree = parse_quietly(text)
+    if source_clocks.reads_date(tree, classes, moments):
+        return [Risk.DATE]
+    return [Risk.LOCAL_ZONE] if source_clocks.uses_local_zone(tree) else []
+
+
+def _is_called(method: BuiltinMethodType, walk: FunctionCapture) -> bool:
+    """Whether code may call a clock that is a variable's value, or the factory of a dataclass's field."""
+    if not (isinstance(method.__self__, type) and issubclass(method.__self__, datetime.date)):
+        return False
+    owners = {
+        kind.__name__
+        for kind in walk.classes.values()
+        for field in getattr(kind, "__dataclass_fields__", {}).values()
+        if field.default_factory is method
+    }
+    return not owners or not owners.isdisjoint(walk.used_names)

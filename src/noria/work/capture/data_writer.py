@@ -9,6 +9,7 @@ from functools import cached_property, lru_cache
 from types import FunctionType, MemberDescriptorType
 from typing import Any, Final
 
+from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import has_added_attributes, is_standard
 from noria.work.guest.encoder import SCALARS, Encoder
 from noria.work.guest.kinds import UnencodableValue
@@ -166,7 +167,7 @@ def _has_further_state(value: Any) -> bool:
     """Whether the codec would write only the items or the fields of an object that holds more."""
     kind: Any = type(value)
     if isinstance(value, tuple):
-        return bool(getattr(value, "__dict__", None))
+        return bool(attribute_of(value, "__dict__"))
     if has_added_attributes(value):
         return True
     names = hidden_attributes(kind)
@@ -225,7 +226,7 @@ def shared_within(value: object) -> dict[int, object]:
             waiting += [*one.keys(), *one.values()]
         elif isinstance(one, list | tuple | set | frozenset):
             waiting += one
-        waiting += getattr(one, "__dict__", {}).values()
+        waiting += attribute_of(one, "__dict__", {}).values()
         if dataclasses.is_dataclass(one):
             waiting += [getattr(one, field.name, None) for field in dataclasses.fields(one)]
     return {key: one for key, one in again.items() if not isinstance(one, tuple | frozenset)}

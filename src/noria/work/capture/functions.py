@@ -28,19 +28,27 @@ from noria.work.capture.origins import (
     not_included,
     origin_of,
     runtime_has,
+    science_packages,
 )
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.source import FunctionSource, SourceMissing
 from noria.work.capture.source_positions import renames_source
 from noria.work.capture.source_uses import BodyImport
 from noria.work.capture.source_warnings import Risk
+from noria.work.capture.state.own_packages import mounted
+from noria.work.capture.state.survey import Source, attempt
 from noria.work.guest import container
 from noria.work.guest.encoder import WRITERS, is_data
+from noria.work.guest.preload import PRELOADED
 
 if TYPE_CHECKING:
     from noria.work.capture.graph import FunctionCapture
 
 GUEST_CHECK: Final = cache(recipes.guest_function)
+LOADED_SUBMODULES: Final = frozenset(
+    {*PRELOADED, "html.entities", "importlib.machinery", "importlib.util", "json.decoder", "json.encoder"}
+)
+INITIALIZED_BYTES_MAX: Final = 8 << 20
 LISTING_NAMES: Final = frozenset({"vars", "dir", "__dict__"})
 """Names with which code can list a whole module."""
 
@@ -133,7 +141,8 @@ def _add_source(
 ) -> int:
     """Add a function as source and defer its dependencies."""
     code, qualified = function.__code__, function.__qualname__
-    label = f"{qualified}, {Path(code.co_filename).name}:{code.co_firstlineno}"
+    shown = source.cell_name(code.co_filename) if home == "__main__" else ""
+    label = f"{qualified}, {shown or Path(code.co_filename).name}:{code.co_firstlineno}"
     if origin_of(home, graph.guest) is Origin.RUNTIME:
         home_number = graph.visit(sys.modules[home], needed_by)
     else:
@@ -296,11 +305,14 @@ def _bind_dependencies(
     graph: FunctionCapture, extract: FunctionSource, names: dict[str, Any], home: str, needed_by: str
 ) -> None:
     """Bind the globals and imports that a function uses."""
-    if not graph.lenient and (
-        extract.uses.searches_globals or "sys.modules[__name__]" in extract.uses.probed
-    ):
-        raise _computed_lookup(home, needed_by)
-    for risk in extract.uses.risks if is_users(home, graph) else ():
+    is_own = is_users(home, graph)
+    if home != "noria_calls":
+        graph.sources.append(
+            Source(extract.text, needed_by, extract.uses, names, home, is_own, not graph.lenient)
+        )
+    if extract.uses.searches_globals or "sys.modules[__name__]" in extract.uses.probed:
+        _refuse_search(graph, home, _computed_lookup(home, needed_by))
+    for risk in extract.uses.risks if is_own else ():
         if risk is Risk.ERROR_NUMBER and not exposes_errno(parse_quietly(extract.text), names):
             continue
         if risk is not Risk.HASH or "hash" not in names:
@@ -321,6 +333,14 @@ def _bind_dependencies(
             # An omitted import raises its own `ImportError` in the sandbox.
             with graph.omit_if_lenient():
                 _body_import(graph, statement, names, extract, needed_by)
+
+
+def _refuse_search(graph: FunctionCapture, module: str, refusal: CannotTravel) -> None:
+    """Refuse code that searches a module, unless ``packages=`` allows sending all of it."""
+    if module.partition(".")[0] in graph.guest.own:
+        graph.searches_packages = True
+    elif not graph.lenient:
+        raise refusal
 
 
 def _computed_lookup(module: str, needed_by: str) -> CannotTravel:
@@ -355,8 +375,22 @@ def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, ne
     """Send one global. An undefined name is skipped, and fails in the sandbox as it would locally."""
     if name not in names or name in IMPLICIT_GLOBALS or (home, name) in graph.bound:
         return
+    if graph.options.initializes(names, name):
+        # The initializer replaces the value, which may be this process's own connection or model.
+        attempt(
+            graph,
+            partial(_bind_value, graph, names, home, name, needed_by),
+            INITIALIZED_BYTES_MAX,
+            drains=False,
+        )
+        graph.bound[(home, name)] = None
+    else:
+        _bind_value(graph, names, home, name, needed_by)
+
+
+def _bind_value(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, needed_by: str) -> None:
     graph.bound[(home, name)] = None
-    value = names[name]
+    value = mounted(names[name], graph.guest) if graph.guest.own else names[name]
     if isinstance(value, ModuleType) and is_sent_as_source(value.__name__, graph.guest):
         graph.user_module(value.__name__, needed_by)
     elif type(value) not in WRITERS:
@@ -383,10 +417,35 @@ def _import_global(graph: FunctionCapture, value: object, name: str, names: dict
     if id(value) in graph.numbers or not isinstance(file, str) or is_data(value):
         return
     found = source.imported_names(file, names).get(name)
+    if isinstance(value, ModuleType) and _needs_own_import(value.__name__):
+        return
     if found is not None and runtime_has(*found, value, graph.guest):
         if isinstance(value, type):
             graph.register_class(value, f"{value.__module__}:{value.__qualname__}")
         graph.add((container.IMPORT, *found), value)
+
+
+def _needs_own_import(module: str) -> bool:
+    """Whether a submodule becomes an attribute of its package only when the sandbox imports it."""
+    root, dot, _ = module.partition(".")
+    return bool(dot) and root not in science_packages() and module not in LOADED_SUBMODULES
+
+
+def _use_as_value(
+    graph: FunctionCapture, module: ModuleType, name: str, extract: FunctionSource, needed_by: str
+) -> None:
+    """Note that code passes on one of the user's modules, which it knows under `name`."""
+    if not LISTING_NAMES.isdisjoint(extract.uses.all_names):
+        refusal = CannotTravel(
+            f"module {module.__name__} as a value",
+            "only the attributes that the code names are sent, but this code lists them all",
+            "name the attributes that you need",
+            needed_by,
+        )
+        _refuse_search(graph, module.__name__, refusal)
+    if name in extract.uses.probed:
+        _refuse_search(graph, module.__name__, _computed_lookup(module.__name__, needed_by))
+    graph.module_values.append((module, needed_by))
 
 
 def _follow_attributes(
@@ -394,16 +453,7 @@ def _follow_attributes(
 ) -> None:
     """Follow attribute chains from a module: import runtime submodules and bind the user's globals."""
     if is_sent_as_source(module.__name__, graph.guest) and name in extract.uses.bare:
-        if not graph.lenient and not LISTING_NAMES.isdisjoint(extract.uses.all_names):
-            raise CannotTravel(
-                f"module {module.__name__} as a value",
-                "only the attributes that the code names are sent, but this code lists them all",
-                "name the attributes that you need",
-                needed_by,
-            )
-        if not graph.lenient and name in extract.uses.probed:
-            raise _computed_lookup(module.__name__, needed_by)
-        graph.module_values.append((module, needed_by))
+        _use_as_value(graph, module, name, extract, needed_by)
     for chain in extract.uses.chains.get(name, ()):
         holder = module
         for part in chain:
@@ -419,6 +469,9 @@ def _follow_attributes(
             if not isinstance(value, ModuleType):
                 break
             holder = value
+        # The chain ends at a module, as in `getattr(package.module, name)`, or at its dictionary.
+        if (holder is value or part == "__dict__") and is_users(holder.__name__, graph):
+            graph.module_values.append((holder, needed_by))
 
 
 def _body_import(

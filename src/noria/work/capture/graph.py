@@ -22,7 +22,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -45,6 +45,7 @@ from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
     Origin,
+    attribute_of,
     blame,
     check_origin,
     compiled_refusal,
@@ -56,6 +57,9 @@ from noria.work.capture.origins import (
 from noria.work.capture.pickled import Pickled, visit_pickled
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.science_writer import ScienceWriter
+from noria.work.capture.state.own_packages import mounted
+from noria.work.capture.state.sending import send_state
+from noria.work.capture.state.survey import NO_OPTIONS, Options, Source
 from noria.work.capture.toolz import visit_cytoolz
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -67,10 +71,12 @@ APPEND_ONLY: Final = (
     *("steps", "numbers", "kept", "module_steps", "bound", "classes", "names", "abstract", "registered"),
     "namespaces",
     *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports", "buffers"),
+    *("sources", "caches", "carried", "modules_used", "notices"),
 )
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
+CACHED: Final = type(cache(len))
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
 KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
 KEEP_STATE: Final = recipes.guest_function(tuple_guest.keep_state)
@@ -105,10 +111,13 @@ class FunctionCapture:
         The modules that the runtime provides.
     hints
         The findings of earlier walks over the same function.
+    options
+        The executor's options.
     """
 
-    def __init__(self, guest: GuestModules, hints: WalkHints) -> None:
+    def __init__(self, guest: GuestModules, hints: WalkHints, options: Options = NO_OPTIONS) -> None:
         self.guest = guest
+        self.options = options
         self.hints = hints
         self.seen = Seen(hints.shared)
         self.introspection: set[str] = set()
@@ -173,6 +182,22 @@ class FunctionCapture:
         self.buffers = Buffers()
         self.pickling: list[int] = []
         """The ids of the library objects that are being captured."""
+        self.sources: list[Source] = []
+        self.modules_used: dict[str, None] = {}
+        """The modules of the runtime that steps import."""
+        self.caches: list[Any] = []
+        """The functions with an `lru_cache`."""
+        self.carried: dict[tuple[object, ...], None] = {}
+        """The pieces of the script's state that have been treated: see `state.survey.is_new`."""
+        self.notices: dict[str, None] = {}
+        """The warnings about state that stays behind."""
+        self.refusals: dict[str, str] = {}
+        """The reasons against the globals and modules that a computed name may mean."""
+        self.has_lookups = False
+        """Whether the code computes the names of the user's modules or of their globals."""
+        self.searches_packages = False
+        self.texts: frozenset[str] = frozenset()
+        """The function's texts from which it may compute these names."""
 
     def expect_globals(self) -> None:
         """Mark globals and class attributes as seen, so that an argument that aliases one is detected."""
@@ -192,7 +217,11 @@ class FunctionCapture:
 
     def fork(self, guest: GuestModules, hints: WalkHints) -> FunctionCapture:
         """Return a capture that continues from this one with its own list of steps."""
-        graph = FunctionCapture(guest, hints)
+        graph = FunctionCapture(guest, hints, self.options)
+        graph.sources, graph.caches = list(self.sources), list(self.caches)
+        graph.carried, graph.modules_used = dict(self.carried), dict(self.modules_used)
+        graph.has_lookups, graph.texts = self.has_lookups, self.texts
+        graph.refusals = dict(self.refusals)
         graph.first = self.first + len(self.steps)
         graph.numbers, graph.kept = dict(self.numbers), list(self.kept)
         graph.module_steps, graph.bound = dict(self.module_steps), dict(self.bound)
@@ -244,13 +273,16 @@ class FunctionCapture:
             if repr(context) != repr(decimal.Context()):
                 self.add_call("the context of decimal", "", decimal.setcontext, context)
 
-    def finish(self) -> None:
-        """Run the deferred actions and register virtual subclasses."""
+    def finish(self, data: bytes) -> None:
+        """Run the deferred actions, and add the script's state. `data` is the encoded entry or call."""
         self.drain()
         self.complete_modules()
         for name, error in self.unsent:
             if name in self.used_names:
                 raise error
+        watchers = send_state(self, data)
+        # The watchers wrap the encoder of results, and so must come after its extension.
+        self.needs_extended_results |= bool(watchers)
         for is_needed, hook in (
             (self.has_tuple_attributes, KEEP_ATTRIBUTES),
             (self.has_dataclass_state, KEEP_STATE),
@@ -267,6 +299,8 @@ class FunctionCapture:
         self.expect_added_attributes()
         if self.needs_extended_results and id(EXTEND) not in self.numbers:
             self.add_call("results", "", EXTEND, results_text())
+        for watcher in watchers:
+            self.add_call("the watchers", "", *watcher)
         for kind in self.abstract:
             virtual = [found for reference in abc._get_dump(kind)[0] if (found := reference()) is not None]  # type: ignore[attr-defined]
             for one in sorted(virtual, key=lambda one: f"{one.__module__}:{one.__qualname__}"):
@@ -338,6 +372,8 @@ class FunctionCapture:
             # This name finds the call's own random stream, which begins after the function is built.
             step = (container.IMPORT, "secrets", "_sysrand.randbytes")
         self.steps.append(relocated(step) if self.guest.is_science else step)
+        if step[0] == container.IMPORT:
+            self.modules_used[step[1]] = None
         if step[0] == container.IMPORT and (root := step[1].partition(".")[0]) not in PLAIN_MODULES:
             self.needs_extended_results = True
             self.imported.add(root)
@@ -371,6 +407,10 @@ class FunctionCapture:
             return number
         if isinstance(value, type):
             return visit_class(self, value, needed_by)
+        if type(value) is CACHED:
+            self.caches.append(value)
+        elif self.guest.own and (path := mounted(value, self.guest)) is not value:
+            return self.visit(path, needed_by)
         recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)
         if recipe is not None:
             return self.call(value, recipe, needed_by)
@@ -380,10 +420,10 @@ class FunctionCapture:
         if found is not None:
             return self.add((container.IMPORT, *found), value)
         if callable(value) and is_compiled(value):
-            module = str(getattr(value, "__module__", None) or type(value).__module__)
+            module = str(attribute_of(value, "__module__") or type(value).__module__)
             package = module.partition(".")[0]
             if origin_of(module, self.guest) is not Origin.RUNTIME:
-                what = f"{package}.{getattr(value, '__name__', type(value).__name__)}"
+                what = f"{package}.{attribute_of(value, '__name__', type(value).__name__)}"
                 raise compiled_refusal(what, package, Origin.EXTENSION, needed_by, self.guest)
         kind = type(value)
         if not kind.__flags__ & HEAP_TYPE and origin_of(kind.__module__, self.guest) is not Origin.RUNTIME:
@@ -404,7 +444,7 @@ class FunctionCapture:
         if recipe.runs_users_code:
             self.complete(type(value), needed_by)
         number = self.add((container.CALL, self.call_data(recipe, what, needed_by)), value)
-        attributes = getattr(value, "__dict__", None) if type(value).__dictoffset__ else None
+        attributes = attribute_of(value, "__dict__") if type(value).__dictoffset__ else None
         if attributes is not None and (attributes is value or id(attributes) in self.seen.shared):
             self.add_call(what, needed_by, object.__setattr__, value, "__dict__", attributes)
         elif recipe.attributes:

@@ -6,6 +6,7 @@ it are taken out and captured as usual, so code is still sent as source.
 
 from __future__ import annotations
 
+import copy
 import functools
 import io
 import operator
@@ -20,6 +21,7 @@ from noria.work.capture.origins import (
     SCIENCE_RUNTIME,
     CannotTravel,
     GuestModules,
+    attribute_of,
     find_import,
     science_packages,
 )
@@ -134,6 +136,12 @@ def _forgets_state(kind: Any) -> bool:
     )
 
 
+def _has_cache(kind: type) -> bool:
+    """Whether a class inherits scikit-learn's parameter ``memory``."""
+    owners = (base for base in kind.__mro__ if package_of(base) == "sklearn")
+    return any("memory" in vars(base).get("_parameter_constraints", ()) for base in owners)
+
+
 @sent_from("capture_libraries.py", 131)
 def _restore_array(array: Any, state: Any) -> None:
     array.__setstate__(state[0])
@@ -189,6 +197,11 @@ class _Pickler(pickle.Pickler):
             return kind, (data, leaf_size, metric, weights)
         if package == "sklearn" and hasattr(kind, "fit") and any(name.endswith("_") for name in vars(value)):
             _compare_versions(sys.modules[package].__version__, science_packages()[package])
+        if _has_cache(kind) and attribute_of(value, "__dict__", {}).get("memory") is not None:
+            # A pipeline's cache is a folder of this machine. It only saves time.
+            uncached = copy.copy(value)
+            uncached.memory = None
+            return uncached.__reduce_ex__(5)
         return NotImplemented
 
 

@@ -27,7 +27,7 @@ from noria.work.results.notices import SandboxWarning
 SETTERS: Final = (
     r"set|set_\w+|seterr\w*|set(?:locale|context|firstweekday|recursionlimit|bufsize|attr)|\w*seed\w*"
     r"|(?:un)?register\w*|use|use_\w+|enable\w*|disable\w*|configure\w*|install\w*|patch\w*|add_type"
-    r"|rc|rcdefaults|init_printing|field_size_limit|tzset"
+    r"|rc|rcdefaults|field_size_limit|tzset"
 )
 """The names of functions that change their library."""
 MUTATORS: Final = r"update|append|insert|extend|add|pop|remove|clear|setdefault"
@@ -43,6 +43,7 @@ IMPORT: Final = re.compile(r"\bimport [^(\n]*(?:\([^)]*\))?")
 HARMLESS: Final = re.compile(
     r"(os|logging|warnings|atexit|signal|gc|faulthandler|multiprocessing|threading|asyncio|socket|tempfile)\..*"
     r"|sys\.(?!set_int_max_str_digits|setrecursionlimit).*|matplotlib\.use"
+    r"|(dask|distributed|joblib|tqdm|IPython)\..*"
 )
 """The changes that concern the process and not its results, or that the executors treat by themselves."""
 CALL, ASSIGNMENT, MUTATION = "call", "assignment", "mutation"
@@ -81,11 +82,15 @@ class Change:
         """The full name of what is called or changed, such as ``numpy.random.seed``."""
         return ".".join((self.module.__name__, *self.path))
 
-    def warn(self, remedy: str = REMEDY) -> None:
-        """Warn that the statement has no effect on a call."""
+    def message(self, remedy: str = REMEDY) -> str:
+        """Say that the statement has no effect on a call."""
         place = f"{Path(self.file).name}:{self.statement.line}"
         text = f"`{self.statement.text}` ({place}) changes {self.module.__name__} only in this process"
-        warnings.warn(f"{text}, and not in a call: {remedy}", SandboxWarning, stacklevel=1)
+        return f"{text}, and not in a call: {remedy}"
+
+    def warn(self, remedy: str = REMEDY) -> None:
+        """Warn with that message."""
+        warnings.warn(self.message(remedy), SandboxWarning, stacklevel=1)
 
 
 def library_changes(libraries: Iterable[str], repeated: Collection[str] = ()) -> list[Change]:
@@ -165,10 +170,16 @@ class _Index:
         self._imports: object = None
         self._own: list[ModuleType] = []
         self._loads: list[int] = []
+        self._specs: dict[int, object] = {}
+        """Keeps the specifications alive, so that their ids are not reused."""
         self._changes: dict[str, list[Change]] = {}
 
     def current(self) -> Mapping[str, list[Change]]:
-        imports = len(sys.modules), id(sys.modules.get(next(reversed(sys.modules), "")))
+        try:
+            imports: object = len(sys.modules), id(next(reversed(sys.modules.values())))
+        except RuntimeError:
+            # Another thread is importing.
+            imports = object()
         if imports != self._imports:
             self._own = [module for name, module in sys.modules.copy().items() if _is_own(name, module)]
         # A reload gives a module a new specification.
@@ -179,6 +190,9 @@ class _Index:
                 for change in _changes_of(module):
                     changes.setdefault(change.name.partition(".")[0], []).append(change)
             self._changes = changes
+            self._specs.update(
+                (id(one.__spec__), one.__spec__) for one in self._own if hasattr(one, "__spec__")
+            )
             self._loads = loads
             self._imports = imports
         return self._changes
@@ -220,13 +234,19 @@ def _changes_of(home: ModuleType) -> Iterator[Change]:
                 yield Change(*found, statement, file, home)
 
 
+def last_module(module: ModuleType, path: tuple[str, ...]) -> tuple[ModuleType, tuple[str, ...]]:
+    """Follow attributes from a module through its submodules, and return the last of these and the rest."""
+    while len(path) > 1 and issubclass(type(vars(module).get(path[0])), ModuleType):
+        module = vars(module)[path[0]]
+        path = path[1:]
+    return module, path
+
+
 def _in_library(module: Any, path: tuple[str, ...], kind: str) -> tuple[ModuleType, tuple[str, ...]] | None:
     """Split a dotted name into its last module and the rest, if the statement changes that module."""
     if not issubclass(type(module), ModuleType):
         return None
-    while len(path) > 1 and issubclass(type(vars(module).get(path[0])), ModuleType):
-        module = vars(module)[path[0]]
-        path = path[1:]
+    module, path = last_module(module, path)
     if not path or module.__name__.partition(".")[0] == "noria":
         return None
     if kind == CALL and re.fullmatch(MUTATORS, path[-1]):

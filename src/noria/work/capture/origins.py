@@ -21,11 +21,11 @@ from functools import lru_cache
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 from types import ModuleType
-from typing import Final
+from typing import Any, Final
 
 from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
 from noria.work.runtimes import catalogue
-from noria.work.science_guest.libraries import package_of
+from noria.work.science_guest.libraries import LIBRARIES, package_of
 
 SCIENCE_RUNTIME: Final = catalogue.SCIENCE
 
@@ -53,6 +53,9 @@ MISSING: Final = frozenset(
 """Modules of the standard library that do not work in the sandbox or that the runtime does not have."""
 EMULATED: Final = frozenset({"dbm", "fcntl", "mmap"})
 """Missing modules that work in a call that has a folder."""
+
+TRUSTED: Final = sys.stdlib_module_names | LIBRARIES
+"""The packages whose objects give their names through ``__getattr__``, as `typing.List` does."""
 
 NEEDS_NATIVE: Final = re.compile(r"compiled (code|extension|modules)|^(subprocess|multiprocessing|ctypes)\b")
 NATIVE: Final = ". NativeExecutor runs compiled packages and programs, but verifies nothing"
@@ -129,12 +132,15 @@ class GuestModules:
         Top-level packages outside ``site-packages`` that are sent by the rules for installed packages.
     runtime
         The runtime's name.
+    own
+        The user's loaded packages whose files are mounted. They are sent like the user's other modules.
     """
 
     packages: frozenset[str] = frozenset()
     missing: frozenset[str] = MISSING
     installed: frozenset[str] = frozenset()
     runtime: str = "python"
+    own: frozenset[str] = frozenset()
 
     @property
     def is_science(self) -> bool:
@@ -144,6 +150,10 @@ class GuestModules:
     def with_science(self) -> GuestModules:
         """Return these modules together with those of the scientific runtime."""
         return replace(self, packages=self.packages.union(science_packages()), runtime=SCIENCE_RUNTIME)
+
+    def importing_own(self) -> GuestModules:
+        """Return these modules with the `own` packages imported from their files, without their state."""
+        return replace(self, packages=self.packages | self.own, own=frozenset())
 
     def with_folder(self) -> GuestModules:
         """Return these modules together with those that `disk_guest` gives a call that has a folder."""
@@ -225,6 +235,12 @@ def target_packages() -> frozenset[str]:
     return frozenset(found)
 
 
+def is_own_package(name: str, entry: str, file: Path) -> bool:
+    """Whether no installer has placed a top-level package, given one of its files and that file's `entry`."""
+    folder = str(file.parents[entry.count("/")].resolve()) + os.sep
+    return not _within(folder, _installed_folders()) and name not in _recorded_packages(folder)
+
+
 @lru_cache(maxsize=64)
 def _recorded_packages(folder: str) -> frozenset[str]:
     """Return the top-level names that the installation records in a folder list."""
@@ -275,6 +291,16 @@ def check_origin(what: str, name: str, guest: GuestModules, needed_by: str) -> N
         raise CannotTravel(what, f"{name} is {origin.value}", "do that part outside the unit", needed_by)
 
 
+def attribute_of(value: object, name: str, default: object = None) -> Any:
+    """Return an attribute. A configuration's ``__getattr__`` may raise anything, or create what it lacks."""
+    kind: Any = type(value)
+    is_trusted = str(kind.__module__).partition(".")[0] in TRUSTED
+    try:
+        return getattr(value, name) if is_trusted else kind.__getattribute__(value, name)
+    except Exception:
+        return default
+
+
 def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str] | None:
     """Return the module and dotted attribute under which the runtime has `value`, or None.
 
@@ -282,14 +308,15 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
     """
     if found := find_in_packages(value, guest):
         return found
-    module = getattr(value, "__module__", None)
-    path = getattr(value, "__qualname__", None) or getattr(value, "__name__", None) or name
+    module = attribute_of(value, "__module__")
+    qualified, short = attribute_of(value, "__qualname__"), attribute_of(value, "__name__")
+    path = qualified or short or name
     if isinstance(module, str) and isinstance(path, str):
         for candidate in dict.fromkeys((module.lstrip("_"), module)):
             if runtime_has(candidate, path, value, guest):
                 return candidate, path
     home = sys.modules.get(type(value).__module__)
-    if not hasattr(value, "__qualname__") and home is not None and home is not sys.modules["builtins"]:
+    if qualified is None and home is not None and home is not sys.modules["builtins"]:
         # A singleton in its class's module, such as `dataclasses.MISSING`, must keep its identity.
         constant = next((one for one, held in vars(home).items() if held is value), None)
         if constant is not None and runtime_has(home.__name__, constant, value, guest):
@@ -298,11 +325,9 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
         # Types that `builtins` does not export, such as the type of functions.
         known = next((one for one, held in vars(types).items() if held is value), None)
         return ("types", known) if known else None
-    wanted = [
-        one
-        for one in dict.fromkeys((name, path, getattr(value, "__name__", "")))
-        if isinstance(one, str) and one and "." not in one
-    ]
+    wanted = dict.fromkeys(
+        one for one in (name, path, short) if isinstance(one, str) and one and "." not in one
+    )
     for candidate in _standard_modules(len(sys.modules)) if wanted else ():
         for attribute in wanted:
             if vars(sys.modules.get(candidate, types)).get(attribute) is value and runtime_has(
@@ -316,8 +341,8 @@ def find_in_packages(value: object, guest: GuestModules) -> tuple[str, str] | No
     """Locate a scientific package's function or class by its shortest name, which versions agree on."""
     if not guest.is_science:
         return None
-    path = getattr(value, "__qualname__", None) or getattr(value, "__name__", None)
-    parts = str(getattr(value, "__module__", None)).split(".")
+    path = attribute_of(value, "__qualname__") or attribute_of(value, "__name__")
+    parts = str(attribute_of(value, "__module__")).split(".")
     modules = [".".join(parts[:size]) for size in range(1, len(parts) + 1) if parts[0] in guest.packages]
     if type(value).__name__ == "ufunc":
         modules += ["numpy", "scipy.special", "scipy.special._ufuncs"]
@@ -386,7 +411,8 @@ def _standard_folders() -> tuple[str, ...]:
     return tuple(str(Path(paths[key]).resolve()) + os.sep for key in ("stdlib", "platstdlib"))
 
 
+@lru_cache(maxsize=4096)
 def _within(file: str, folders: tuple[str, ...]) -> bool:
     if f"{os.sep}site-packages{os.sep}" in file or f"{os.sep}dist-packages{os.sep}" in file:
-        return folders is _installed_folders()
+        return folders == _installed_folders()
     return file.startswith(folders)

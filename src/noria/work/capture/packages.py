@@ -18,6 +18,7 @@ from typing import Final
 from packaging.requirements import Requirement
 
 from noria.work.capture.archive import MAX_FUNCTION_BYTES
+from noria.work.capture.origins import is_own_package
 from noria.work.distributions import declared_by, normalised, parse, parse_all, required
 from noria.work.functions import SCIENCE, CannotTravel, GuestModules, ImportNotSent
 
@@ -33,6 +34,8 @@ class Bundle:
 
     data: bytes
     guest: GuestModules
+    own: frozenset[str]
+    """The packages among them that are the user's own code."""
 
 
 def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
@@ -68,7 +71,8 @@ def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
             stacklevel=1,
         )
     data = _zipped(entry for name in sorted(sent) for entry in index.contents(name, sent[name]))
-    return Bundle(data, replace(guest, packages=guest.packages | frozenset(sent)))
+    own = frozenset(name for name, files in sent.items() if is_own_package(name, *min(files.items())))
+    return Bundle(data, replace(guest, packages=guest.packages | frozenset(sent)), own)
 
 
 def suits_plain_python(names: Iterable[str]) -> bool:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.work import restore_guest
+from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.origins import SCIENCE_RUNTIME, CannotTravel
 from noria.work.capture.recipes import guest_function
 from noria.work.guest import container
@@ -30,6 +31,8 @@ class Pickle:
     """The user's functions and classes that the pickle refers to."""
     runtime: str
     packages: tuple[str, ...]
+    setup: CallSetup = field(default=NO_SETUP, compare=False)
+    """That of the call which returned it. A saved object lacks it, because it may hold secrets."""
 
     @property
     def is_native(self) -> bool:

@@ -34,6 +34,7 @@ from types import CodeType, FunctionType
 from typing import Any, Final, TypeVar
 
 from noria.work import zones
+from noria.work.capture.origins import attribute_of
 from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import HEAP_TYPE
 
@@ -406,7 +407,7 @@ def _from_state(value: Any, fallback: Recipe | None) -> Recipe:
         )
     after += _slots(value)
     content = (_PLAIN[base](value),) if base in _PLAIN else ()
-    attributes = dict(getattr(value, "__dict__", {}))
+    attributes = dict(attribute_of(value, "__dict__", {}))
     recipe = Recipe(base.__new__, (kind, *content), {}, attributes, tuple(after), fallback=fallback)
     if fallback is None and hasattr(kind, "__dataclass_fields__"):
         # The sandbox computes a cached value again if it cannot be sent.
@@ -453,14 +454,14 @@ def _from_reduce(value: Any) -> Recipe | None:
     elif entries is not None:
         after.append((_inherited(kind, "update"), dict(entries)))
     attributes, slots = state if isinstance(state, tuple) and len(state) == 2 else (state, None)
-    if state is not None and hasattr(value, "__setstate__"):
+    if state is not None and hasattr(kind, "__setstate__"):
         after.append((operator.methodcaller("__setstate__", state),))
         attributes = slots = None
     elif not isinstance(attributes, dict | None) or not isinstance(slots, dict | None):
         return None
     if kind in OPEN_TYPES or (not is_standard(kind) and not _customises_copying(kind)):
         # Bases such as `random.Random` omit the attributes of subclasses.
-        attributes = getattr(value, "__dict__", attributes)
+        attributes = attribute_of(value, "__dict__", attributes)
     after += [(object.__setattr__, name, item) for name, item in (slots or {}).items()]
     own = (callee, getattr(kind, "__setstate__", None), kind.__new__ if callee is INSTANCE_OF else None)
     return Recipe(

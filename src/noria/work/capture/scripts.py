@@ -22,6 +22,7 @@ from noria.work import extend_guest, script_guest, script_results_guest
 from noria.work.capture import archive, source_edits
 from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
 from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.work.capture.source_clocks import reads_date
 from noria.work.capture.source_warnings import SEEDERS, Risk, has_hash, risks_of
 from noria.work.guest import container
 from noria.work.patch_code import patch_steps
@@ -266,6 +267,8 @@ def _parse(file: Path, shown: str, limit: int) -> tuple[str, ast.Module]:
         raise ScriptError(f"{shown} is not Python source: {reason}") from None
     for risk in risks_of(tree):
         risk.warn(shown)
+    if reads_date(tree):
+        Risk.DATE.warn(shown)
     return text, tree
 
 

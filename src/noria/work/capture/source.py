@@ -22,7 +22,7 @@ from noria.work.guest.loader import ANNOTATIONS_AS_TEXT, find_code
 
 PRIVATE: Final = re.compile(r"(?<!\w)__\w*[^\W_]_?(?!\w)")
 """A name that classes mangle: two leading underscores and at most one trailing one."""
-MAX_CACHED: Final = 1024
+MAX_CACHED: Final = 1 << 14
 
 Def = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -205,22 +205,40 @@ def _magic_cells(module_globals: dict[str, Any]) -> Iterator[_File]:
                     yield file
 
 
+def cell_name(file: str) -> str:
+    """Return the name under which a notebook shows a cell, such as ``In[6]``; nothing for other files."""
+    shell = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()
+    found = getattr(getattr(shell, "compile", None), "format_code_name", lambda _: None)(file)
+    return str(found[1]) if found else ""
+
+
 def _holds(file: _File, code: CodeType) -> bool:
     """Whether a file contains the source of `code`."""
-    return any(_same(code, one) for one in _codes(file, code))
-
-
-def _codes(file: _File, code: CodeType) -> list[CodeType]:
-    """Compile the file's current text and return the code objects with the line and name of `code`."""
+    # Notebook cells may use top-level `await`. The flag does not affect functions.
+    flags = code.co_flags & ANNOTATIONS_AS_TEXT | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
     if not file.codes:
-        # Notebook cells may use top-level `await`. The flag does not affect functions.
-        flags = code.co_flags & ANNOTATIONS_AS_TEXT | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
-        waiting = [_compile(file.text, flags)]
-        while waiting:
-            one = waiting.pop()
+        for one in _nested(_compile(file.text, flags)):
             file.codes.setdefault((one.co_firstlineno, one.co_name), []).append(one)
-            waiting += [constant for constant in one.co_consts if isinstance(constant, CodeType)]
-    return file.codes.get((code.co_firstlineno, code.co_name), [])
+    if any(_same(code, one) for one in file.codes.get((code.co_firstlineno, code.co_name), [])):
+        return True
+    # IPython compiles each statement alone, and a call on a name compiles differently beside its import.
+    for statement in parse_quietly(file.text).body:
+        if (statement.end_lineno or 0) >= code.co_firstlineno:
+            for one in _nested(_compile(ast.Module([statement], []), flags)):
+                if (one.co_firstlineno, one.co_name) == (code.co_firstlineno, code.co_name) and _same(
+                    code, one
+                ):
+                    return True
+        if statement.lineno > code.co_firstlineno:
+            break
+    return False
+
+
+def _nested(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _nested(constant)
 
 
 def _find(code: CodeType, file: _File) -> Def | ast.Lambda:
@@ -313,7 +331,7 @@ def _spare_lines(file: _File, line: int, count: int) -> list[int]:
     return spare if len(spare) == count else [max(line - one, 1) for one in range(1, count + 1)]
 
 
-def _compile(text: str, flags: int) -> Any:
+def _compile(text: str | ast.Module, flags: int) -> Any:
     try:
         return compile(text, "<piece>", "exec", flags=flags, dont_inherit=True)
     except (SyntaxError, ValueError) as error:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from types import CodeType
 from typing import Final
 
+from noria.work.capture.source_state import Reads, reads_of
 from noria.work.capture.source_warnings import Risk, risks_of
 
 GLOBAL_OPERATIONS: Final = frozenset(
@@ -65,6 +66,9 @@ class BodyImport:
 class Uses:
     """The dependencies found in a function's source."""
 
+    name: str
+    """The function's own name."""
+    reads: Reads
     names: tuple[str, ...]
     """Global names."""
     chains: dict[str, tuple[tuple[str, ...], ...]]
@@ -112,6 +116,8 @@ def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: Cod
                 if not isinstance(key, ast.Constant):
                     probed.add(ast.unparse(owner))
     return Uses(
+        code.co_name,
+        reads_of(node),
         tuple(sorted(names)),
         {name: tuple(sorted(found)) for name, found in chains.items()},
         frozenset(bare),

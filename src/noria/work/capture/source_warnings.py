@@ -52,6 +52,14 @@ class Risk(Enum):
         "a seed from the clock or the process id repeats in the sandbox, so calls may draw the same numbers: "
         "leave the seed out, and each call gets its own stream"
     )
+    DATE = (
+        "the sandbox's clock starts on 2026-01-01 in every call, so today's date and the time of day are "
+        "wrong there: pass the date as an argument"
+    )
+    LOCAL_ZONE = (
+        "the sandbox's local time zone is UTC, unlike this machine's: name the zone, as in "
+        "fromtimestamp(seconds, ZoneInfo(...))"
+    )
     ERROR_NUMBER = (
         "errno has other numbers in the sandbox than on this machine: compare it only with names such as "
         "errno.ENOENT, and return errno.errorcode[number] or the exception itself"

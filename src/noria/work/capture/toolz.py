@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
+from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.guest import container
 
@@ -33,7 +34,7 @@ def visit_cytoolz(graph: FunctionCapture, value: Any, needed_by: str) -> int | N
         return made("curry", value.func, *value.args, named=value.keywords)
     if kind in (cytoolz.juxt, cytoolz.complement):
         return made(kind.__name__, *value.__reduce__()[1])
-    name = getattr(value, "__name__", None)
+    name = attribute_of(value, "__name__")
     if isinstance(name, str) and vars(cytoolz).get(name) is value and value.__module__.startswith("cytoolz"):
         return graph.add((container.IMPORT, "toolz", name), value)
     return None

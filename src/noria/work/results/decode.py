@@ -20,6 +20,8 @@ from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.decoder import Budget
+from noria.work.results.misses import NOTHING_UNSENT, Unsent
+from noria.work.results.notices import MISSED
 from noria.work.results.parts import ClassOf, decode_any, local_errno, new_instance, set_attributes
 from noria.work.science_guest.libraries import LIBRARIES
 
@@ -90,6 +92,8 @@ def decode_result(
     *,
     limit: int = MAX_BYTES,
     receive: Callable[..., object] | None = None,
+    tables: Mapping[str, type] = NONE,
+    unsent: Unsent = NOTHING_UNSENT,
 ) -> Any:
     """Return the function's result, or raise its exception.
 
@@ -103,6 +107,8 @@ def decode_result(
         Maximum size of the output, in bytes.
     receive
         Makes the stand-in for each pickled object. Without it, a pickle is malformed.
+    tables, unsent
+        Those of the `Call`.
 
     Raises
     ------
@@ -120,13 +126,14 @@ def decode_result(
         raise MalformedResult(
             "malformed result: the header is wrong; did the function write to descriptor 1?"
         )
+    budget = Budget(receive=receive, tables=tables, on_miss=unsent.listener())
     try:
         if kind != b"X":
             _warn_of_error_texts(body)
         if kind == b"V":
-            return decode_any(body, partial(_class_of, classes), limit, Budget(receive=receive))
+            return decode_any(body, partial(_class_of, classes), limit, budget)
         if kind == b"G":
-            return _group(body, partial(_class_of, classes), limit, receive)
+            return _group(body, partial(_class_of, classes), limit, budget)
         raised = parse_raised(body) if len(body) <= limit else None
     except MalformedValue as error:
         raise MalformedResult(str(error)) from None
@@ -139,10 +146,12 @@ def decode_result(
     if isinstance(exception, OSError) and exception.errno == errno.ENOSYS and CACHE_FRAME in raised.traceback:
         exception.strerror = NO_CACHE
     for note in raised.notes:
-        exception.add_note(printable(note))
+        if not note.startswith(MISSED):
+            exception.add_note(printable(note))
+    exception = unsent.explain(exception, [note for note in raised.notes if note.startswith(MISSED)])
     if advice := file_advice(exception):
         exception.add_note(advice)
-    raise exception from RemoteTraceback(raised.traceback)
+    raise exception from RemoteTraceback(unsent.with_cell_names(raised.traceback))
 
 
 def has_raised(output: bytes) -> bool:
@@ -195,11 +204,11 @@ def _warn_of_error_texts(data: bytes) -> None:
         Risk.ERROR_NUMBER.warn("the text of an OSError in the result")
 
 
-def _group(body: bytes, class_of: ClassOf, limit: int, receive: Callable[..., object] | None) -> Any:
+def _group(body: bytes, class_of: ClassOf, limit: int, budget: Budget) -> Any:
     """Decode the results of `CapturedFunction.group`."""
     match decode(body, limit=limit):
         case (list(encoded), bool() | None as has_raised) if set(map(type, encoded)) == {bytes}:
-            budget = Budget(containers=len(encoded) - 1, receive=receive)
+            budget.containers = len(encoded) - 1
             try:
                 results = [decode_any(data, class_of, limit, budget) for data in encoded]
             except MalformedValue:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -12,6 +12,7 @@ from noria.work.guest import extensions
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_VALUES
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.results.tables import own_table
 from noria.work.science_guest.codec import ScienceDecoder
 from noria.work.science_guest.libraries import LIBRARIES, package_of
 
@@ -32,6 +33,10 @@ class Budget:
     values: int = 0
     receive: Callable[[Any, Any, Any, Any], object] | None = None
     """Makes the stand-in for a pickle from its untrusted parts. None if the output may hold no pickle."""
+    tables: Mapping[str, type] = field(default_factory=dict)
+    """The user's subclasses of pandas' tables, which only `own_table` may instantiate."""
+    on_miss: Callable[[str], None] | None = None
+    """Gets each notice of what the call looked for in vain."""
 
     @property
     def is_spent(self) -> bool:
@@ -100,6 +105,8 @@ class _ResultDecoder(ScienceDecoder):
         parts = tuple(self.items(self.count()))
         if name == "noria.object" and len(parts) == 4 and self.budget.receive is not None:
             return self.budget.receive(*parts)
+        if name == "noria.table" and len(parts) == 3:
+            return self.checked("table", own_table, self.budget.tables, *parts)
         if name == "noria.path" and tuple(map(type, parts)) == (str,):
             # The next call would upload a `Path`, and so a file of the miner's choice.
             return PurePosixPath(parts[0])

@@ -3,21 +3,32 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Callable
+from typing import Final
 
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
+
+MISSED: Final = "missed: "
 
 
 class SandboxWarning(RuntimeWarning):
     """The result of a call may differ from the one on your machine. The message names the cause."""
 
 
-def without_notices(data: bytes) -> bytes:
-    """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`."""
-    notices, value = split_notices(data)
-    for notice in notices:
-        warnings.warn(notice, SandboxWarning, stacklevel=1)
-    return value
+def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -> bytes:
+    """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`.
+
+    The watchers of `state_guest` write a list of their own, whose notices go to `on_miss`.
+    """
+    first, data = split_notices(data)
+    second, data = split_notices(data)
+    for notice in (*first, *second):
+        if not notice.startswith(MISSED):
+            warnings.warn(notice, SandboxWarning, stacklevel=1)
+        elif on_miss is not None:
+            on_miss(notice)
+    return data
 
 
 def split_notices(data: bytes) -> tuple[list[str], bytes]:

@@ -1,0 +1,90 @@
+"""Send the modules and globals whose names a call computes, as with `getattr`, `globals` or `import_module`.
+
+Only a name that a text of the code or the data suggests is sent, because an input may become public. A wrong
+guess is loud: see `noria.work.results.misses`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from functools import partial
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+from noria.work.capture.functions import bind
+from noria.work.capture.origins import CannotTravel, Origin, origin_of
+from noria.work.capture.source_state import Sign
+from noria.work.capture.state.survey import Survey, attempt, is_new
+
+BYTES_MAX: Final = 8 << 20
+LABEL: Final = "a computed name"
+
+
+def computed_lookups(survey: Survey) -> set[Sign]:
+    """Return the kinds of lookups in the code that may reach the user's modules."""
+    on_modules = {Sign.ATTRIBUTE, Sign.LISTING} if survey.graph.module_values else set()
+    return survey.signs & {Sign.GLOBAL, Sign.IMPORT, *on_modules}
+
+
+def send_computed_names(survey: Survey) -> None:
+    """Send what the texts suggest, as far as it can be sent."""
+    graph, signs = survey.graph, computed_lookups(survey)
+    if not signs:
+        return
+    texts = {part for text in survey.texts for part in (text, *text.split(":"), *text.rsplit(".", 1))}
+    for name in _modules(survey, texts) if Sign.IMPORT in signs else ():
+        if is_new(graph, "module", name):
+            _send(survey, name, partial(graph.module, sys.modules[name], LABEL))
+    homes = {one.home: one.names for one in survey.sources if Sign.GLOBAL in one.uses.reads.signs}
+    if Sign.ATTRIBUTE in survey.signs:
+        homes |= {module.__name__: vars(module) for module, _ in graph.module_values}
+    for home, names in homes.items():
+        for name in _suggested(names, texts):
+            if (home, name) not in graph.bound and is_new(graph, "global", home, name):
+                _send(survey, f"{home}.{name}", partial(_bind, survey, names, home, name))
+
+
+def _bind(survey: Survey, names: dict[str, Any], home: str, name: str) -> None:
+    bind(survey.graph, names, home, name, LABEL)
+    if isinstance(names[name], ModuleType):
+        survey.graph.module(names[name], LABEL)
+
+
+def _send(survey: Survey, what: str, action: partial[Any]) -> None:
+    graph = survey.graph
+    if reason := attempt(graph, action, BYTES_MAX):
+        if not graph.guest.is_science and reason.partition(" ")[0] in graph.guest.with_science().packages:
+            raise CannotTravel(what, reason, "use the scientific runtime", LABEL)
+        graph.refusals[what] = reason
+
+
+def _suggested(names: dict[str, Any], texts: set[str]) -> list[str]:
+    """Return the names among the texts. That of a function or class may have two parts, or any case."""
+    folded = {text.casefold().strip("_") for text in texts} - {""}
+
+    def is_spelled(name: str) -> bool:
+        name = name.casefold().strip("_")
+        return name in folded or any(
+            name[:at].rstrip("_") in folded and (name[at:].lstrip("_") in folded or name[at:].isdigit())
+            for at in range(1, len(name))
+        )
+
+    return sorted(
+        name
+        for name, value in names.copy().items()
+        if isinstance(name, str)
+        and not name.startswith("__")
+        and (name in texts or (issubclass(type(value), FunctionType | type) and is_spelled(name)))
+    )
+
+
+def _modules(survey: Survey, texts: set[str]) -> Iterator[str]:
+    """Yield the user's loaded modules that a text names, alone or after the name of their package."""
+    guest = survey.graph.guest
+    packages = {text.rstrip(".") for text in texts} | survey.graph.module_steps.keys()
+    packages = {name for name in packages if "__path__" in getattr(sys.modules.get(name), "__dict__", ())}
+    inner = (f"{package}.{text.lstrip('.')}" for package in packages for text in texts)
+    for name in sorted(sys.modules.keys() & {*texts, *inner}):
+        if type(sys.modules[name]) is ModuleType and origin_of(name, guest) is Origin.PROJECT:
+            yield name

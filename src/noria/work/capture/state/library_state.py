@@ -1,0 +1,174 @@
+"""Send what the script has set or patched inside the runtime's libraries, and warn of the rest."""
+
+from __future__ import annotations
+
+import locale
+import re
+import sys
+from collections.abc import Iterator
+from functools import partial, reduce
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+from noria.work.capture.library_changes import (
+    ASSIGNMENT,
+    HARMLESS,
+    REMEDY,
+    Change,
+    has_run,
+    last_module,
+    written_changes,
+)
+from noria.work.capture.origins import CannotTravel, Origin, attribute_of, origin_of
+from noria.work.capture.recipes import StepRef
+from noria.work.capture.state.settings import SETTINGS
+from noria.work.capture.state.survey import Survey, attempt, is_new
+from noria.work.guest import container
+
+BYTES_MAX: Final = 8 << 20
+OF_THE_PROCESS: Final = re.compile(r"sys\.(argv|path\w*|modules|meta_path|_*std\w+|\w*hook)|os\.environ")
+"""The attributes that the sandbox must keep, or that have their own rules."""
+LOCAL_FORMATS: Final = frozenset({"strftime", "strptime", "month_name", "month_abbr", "day_name", "day_abbr"})
+OWN_GENERATORS: Final = re.compile(r"[A-Z].*|default_rng")
+SEED_REMEDY: Final = "each call draws its own numbers, so pass seed= to the executor, or seed in the function"
+ABSENT: Final = object()
+
+
+def send_library_state(survey: Survey, libraries: set[str]) -> None:
+    """Treat every change to the libraries that a call uses."""
+    graph = survey.graph
+    implied = {"sys", "builtins"}
+    if not survey.names.isdisjoint(LOCAL_FORMATS):
+        implied.add("locale")
+    if "matplotlib" in libraries:
+        implied.add("seaborn")
+    for change in written_changes(libraries | implied):
+        if origin_of(change.module.__name__, graph.guest) is Origin.RUNTIME:
+            _treat(survey, change)
+    for module, name in _patched(survey):
+        if reason := _send_attribute(survey, module, (name,), vars(module)[name]):
+            text = f"{module.__name__}.{name} is patched only in this process ({reason}), and not in a call"
+            graph.notices[f"{text}: {REMEDY}"] = None
+
+
+def _treat(survey: Survey, change: Change) -> None:
+    graph, name, remedy = survey.graph, change.name, REMEDY
+    if attribute_of(graph.options.setup.initializer, "__name__") == change.path[-1]:
+        return
+    send = next((send for pattern, send in SETTINGS.items() if re.fullmatch(pattern, name)), None)
+    if send is not None:
+        steps = len(graph.steps)
+        is_left = (send,) not in graph.carried and bool(attempt(graph, partial(send, survey), BYTES_MAX))
+        if len(graph.steps) > steps:
+            is_new(graph, send)
+    elif change.statement.kind == ASSIGNMENT:
+        is_left = _leaves_attribute(survey, change)
+    elif name in ("random.seed", "numpy.random.seed"):
+        is_left = not graph.options.is_seeded and "seed" not in survey.names and _draws(survey, change.module)
+        remedy = SEED_REMEDY
+    elif name == "locale.setlocale":
+        is_left = "setlocale" not in survey.names and not _has_plain_locale()
+    else:
+        is_repeated = change.path[-1] in survey.names and _changes_too(survey, change)
+        is_left = not (is_repeated or HARMLESS.fullmatch(name) or name == "time.tzset")
+    if is_left and has_run(change) and is_new(graph, "warning", name):
+        if change.home.__name__.partition(".")[0] in graph.guest.own and remedy is REMEDY:
+            raise CannotTravel(change.home.__name__, f"its import changes {name}", REMEDY, "")
+        graph.notices[change.message(remedy)] = None
+
+
+def _changes_too(survey: Survey, change: Change) -> bool:
+    """Whether the call's own code has such a statement. To name a library's table is not enough."""
+    others = written_changes([change.name.partition(".")[0]])
+    return any(one.name == change.name and _is_sent(survey, one) for one in others)
+
+
+def _is_sent(survey: Survey, change: Change) -> bool:
+    function, names = change.statement.function, vars(change.home)
+    return any(source.uses.name == function and source.names is names for source in survey.sources)
+
+
+def _leaves_attribute(survey: Survey, change: Change) -> bool:
+    """Send an attribute that the script assigns, if that may matter. Return whether it stays behind."""
+    name = change.path[-1]
+    if _is_sent(survey, change) and not has_run(change):
+        return False
+    value: object = reduce(lambda owner, part: attribute_of(owner, part, ABSENT), change.path, change.module)
+    is_own = _is_own(survey, value)
+    is_original = attribute_of(value, "__name__") == name and attribute_of(value, "__module__") != "builtins"
+    if value is ABSENT or (is_original and not is_own) or OF_THE_PROCESS.fullmatch(change.name):
+        return False
+    # The library itself may read one that the call does not name. A text may be a secret or a local path.
+    if name not in survey.names:
+        if HARMLESS.fullmatch(change.name) or change.module.__name__ == "builtins" or not has_run(change):
+            return False
+        if not is_own and type(value) not in (bool, int, float, type(None)):
+            return True
+    return bool(_send_attribute(survey, change.module, change.path, value))
+
+
+def _send_attribute(survey: Survey, module: ModuleType, path: tuple[str, ...], value: object) -> str:
+    """Add the steps that set an attribute, once. Return the reason if that is impossible."""
+    graph = survey.graph
+
+    def send() -> None:
+        owner = StepRef(graph.add((container.IMPORT, module.__name__, ".".join(path[:-1]))))
+        # The value must be complete, and may refer to the original, before it takes effect.
+        graph.encode(value, path[-1], "")
+        graph.drain()
+        graph.add_call(path[-1], "", setattr, owner, path[-1], value)
+
+    return attempt(graph, send, BYTES_MAX) if is_new(graph, "attribute", module.__name__, path) else ""
+
+
+def _patched(survey: Survey) -> Iterator[tuple[ModuleType, str]]:
+    """Yield the attributes of libraries that the code names and that hold the user's code or a mock."""
+    for module, (name, *_) in _chains(survey):
+        is_patch = _is_own(survey, vars(module).get(name))
+        is_library = is_patch and origin_of(module.__name__, survey.graph.guest) is Origin.RUNTIME
+        if is_library and not OF_THE_PROCESS.fullmatch(f"{module.__name__}.{name}"):
+            yield module, name
+
+
+def _chains(survey: Survey) -> Iterator[tuple[ModuleType, tuple[str, ...]]]:
+    """Yield each module that the user's code names, with the attributes that follow it."""
+    for source in survey.sources:
+        inner = {one.bound: one.module for one in source.uses.imports if one.name is None}
+        for name, chains in source.uses.chains.items() if source.is_users else ():
+            module = source.names.get(name)
+            if name in inner:
+                module = sys.modules.get(name if inner[name].startswith(f"{name}.") else inner[name])
+            if type(module) is ModuleType:
+                yield from (last_module(module, chain) for chain in chains)
+
+
+def _is_own(survey: Survey, value: Any) -> bool:
+    """Whether a value is a function, class or instance of the user's, or a mock."""
+    value = value.func if type(value) is partial else value
+    if type(value) is FunctionType:
+        home = value.__globals__.get("__name__")
+    else:
+        home = (value if issubclass(type(value), type) else type(value)).__module__
+    if not isinstance(home, str):
+        return False
+    if home == "unittest.mock":
+        return not issubclass(type(value), type | FunctionType) and callable(value)
+    return (
+        home not in sys.stdlib_module_names
+        and home in sys.modules
+        and origin_of(home, survey.graph.guest) is Origin.PROJECT
+    )
+
+
+def _draws(survey: Survey, generator: ModuleType) -> bool:
+    """Whether the user's code draws from the global generator of this module."""
+    for module, (name, *_) in _chains(survey):
+        if module is generator and not OWN_GENERATORS.fullmatch(name):
+            return True
+    methods = (one.names.get(name) for one in survey.sources if one.is_users for name in one.uses.names)
+    return any(attribute_of(method, "__self__") is generator.random.__self__ for method in methods)
+
+
+def _has_plain_locale() -> bool:
+    categories = locale.LC_NUMERIC, locale.LC_TIME, locale.LC_COLLATE, locale.LC_MONETARY
+    return all(locale.setlocale(one).partition(".")[0] in ("C", "POSIX") for one in categories)

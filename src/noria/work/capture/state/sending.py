@@ -1,0 +1,132 @@
+"""The last part of a walk: add the script's state, and the watchers for the state that cannot be foreseen."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Final
+
+from noria.work import state_guest
+from noria.work.capture.functions import bind
+from noria.work.capture.source_state import ENVIRONMENT, Sign
+from noria.work.capture.state.caches import send_caches
+from noria.work.capture.state.computed_names import LABEL, computed_lookups, send_computed_names
+from noria.work.capture.state.library_state import send_library_state
+from noria.work.capture.state.own_packages import loaded_modules, locate_modules
+from noria.work.capture.state.settings import send_arguments, send_loggers
+from noria.work.capture.state.survey import GUEST, Survey, is_new
+from noria.work.results.misses import Unsent
+from noria.work.results.tables import own_tables
+
+if TYPE_CHECKING:
+    from noria.work.capture.graph import FunctionCapture
+
+READERS: Final = (os.environ, os.getenv, os.path.expandvars, os.path.expanduser)
+LOADERS: Final = frozenset({"pickle", "joblib", "pkgutil"})
+"""The modules that import others by the names in their data."""
+Watcher = tuple[object, ...]
+
+
+def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
+    """Add the steps for the state that the code may read. Return the watchers to call, with their arguments.
+
+    `data` is the walk's encoded entry or call.
+    """
+    if not (graph.steps or graph.guest.is_science or graph.caches or graph.has_lookups):
+        # These are plain arguments, which add nothing to what the function's walk has seen.
+        return []
+    count = -1
+    while count < len(graph.sources):
+        count = len(graph.sources)
+        survey = Survey(graph, data)
+        if graph.guest.own and _searches_packages(survey):
+            _send_whole_packages(graph)
+        send_computed_names(survey)
+        if graph.caches:
+            send_caches(survey)
+        libraries = survey.libraries()
+        # A map encodes its calls late, and they must not see what the script has changed since.
+        if is_new(graph, "libraries", frozenset(libraries), count):
+            send_library_state(survey, libraries)
+    send_arguments(survey)
+    if "logging" in libraries and graph.steps:
+        send_loggers(survey)
+    if graph.guest.own:
+        locate_modules(graph)
+    if lookups := computed_lookups(survey):
+        graph.has_lookups = True
+        graph.texts = graph.texts if graph.first else frozenset(survey.texts)
+    if graph.guest.is_science:
+        _return_tables(graph)
+    return _watchers(survey, lookups)
+
+
+def _return_tables(graph: FunctionCapture) -> None:
+    tables = own_tables(graph.classes)
+    if [name for name in tables if is_new(graph, "table", name)]:
+        graph.add_call("results", "", GUEST(state_guest.return_tables), list(tables.items()))
+
+
+def _searches_packages(survey: Survey) -> bool:
+    is_loading = not LOADERS.isdisjoint(survey.names)
+    return survey.graph.searches_packages or is_loading or bool(computed_lookups(survey))
+
+
+def _send_whole_packages(graph: FunctionCapture) -> None:
+    graph.lenient = False
+    for module in loaded_modules(graph.guest):
+        graph.user_module(module.__name__, LABEL)
+        for name in sorted(name for name in vars(module) if name != "__doc__"):
+            graph.may_lock = True
+            bind(graph, vars(module), module.__name__, name, LABEL)
+    graph.may_lock = False
+    graph.drain()
+    graph.complete_modules()
+
+
+def _watchers(survey: Survey, lookups: set[Sign]) -> list[Watcher]:
+    graph, found = survey.graph, list[Watcher]()
+    signs = {sign for source in graph.sources for sign in source.uses.reads.signs}
+    given = [name for name, _ in graph.options.setup.env]
+    if _may_miss_variable(survey, signs, given) and is_new(graph, "environment"):
+        found.append((GUEST(state_guest.watch_environment), given))
+    may_parse = not signs.isdisjoint((Sign.ARGUMENTS, Sign.PARSES, Sign.MAY_PARSE))
+    if may_parse and len(sys.argv) > 1 and ("arguments",) not in graph.carried and is_new(graph, "parser"):
+        found.append((GUEST(state_guest.watch_arguments),))
+    # A miss that nothing catches arrives as the call's error, without a watcher.
+    if Sign.LISTING in lookups or (lookups and Sign.CATCHES in signs):
+        names = sorted(name for name in graph.module_steps if name in sys.modules)
+        if modules := [name for name in names if is_new(graph, "watched", name)]:
+            found.append((GUEST(state_guest.watch_names), modules))
+    if found and is_new(graph, "report"):
+        found.insert(0, (GUEST(state_guest.report),))
+    return found
+
+
+def _may_miss_variable(survey: Survey, signs: set[Sign], given: list[str]) -> bool:
+    graph = survey.graph
+    named = (name for source in graph.sources for name in source.uses.reads.variables)
+    if Sign.ANY_VARIABLE in signs or any(name in os.environ and name not in given for name in named):
+        return True
+    # The code may know a reader under another name.
+    return any(id(reader) in graph.numbers for reader in READERS) and ENVIRONMENT.isdisjoint(survey.names)
+
+
+def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> Unsent:
+    """Return what the client must remember of a unit's finished walks to judge its misses."""
+    walks = [function, *(walk for walk in arguments if walk.steps or walk.refusals)]
+    is_watched = any(("environment",) in walk.carried for walk in walks)
+    given = [name for name, _ in function.options.setup.env]
+    return Unsent(
+        frozenset(os.environ).difference(given) if is_watched else frozenset(),
+        bool(given),
+        [(walk.bound, walk.module_steps, walk.refusals) for walk in walks],
+        {
+            one.home
+            for walk in walks
+            if walk.has_lookups
+            for one in walk.sources
+            if Sign.GLOBAL in one.uses.reads.signs
+        },
+        {name: file for walk in walks for file, name in walk.cells.items()},
+    )

@@ -1,0 +1,140 @@
+"""Send the command line, the levels of loggers, and the well-known settings of libraries."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Callable
+from functools import reduce
+from operator import getitem
+from pathlib import Path
+from typing import Any, Final
+
+from noria.work import state_guest
+from noria.work.capture.source_state import Sign
+from noria.work.capture.state.survey import GUEST, Survey, is_new
+from noria.work.guest import container
+
+PRINT_OPTIONS: Final = {
+    "precision": 8,
+    "threshold": 1000,
+    "edgeitems": 3,
+    "linewidth": 75,
+    "suppress": False,
+    "nanstr": "nan",
+    "infstr": "inf",
+    "sign": "-",
+    "formatter": None,
+    "floatmode": "maxprec",
+    "legacy": False,
+}
+"""NumPy's defaults."""
+FIELD_SIZE: Final = 128 << 10
+"""The default of `csv`."""
+RECURSION_LIMIT: Final = 1000
+"""The sandbox's own."""
+
+
+def send_arguments(survey: Survey) -> None:
+    """Send `sys.argv`, without the script's folder, if the user's code reads it."""
+    signs = {sign for one in survey.sources if one.is_users for sign in one.uses.reads.signs}
+    is_read = Sign.ARGUMENTS in signs or (Sign.PARSES in signs and len(sys.argv) > 1)
+    if is_read and is_new(survey.graph, "arguments"):
+        words = [*(Path(str(script)).name for script in sys.argv[:1]), *sys.argv[1:]]
+        survey.graph.add_call("sys.argv", "", setattr, sys, "argv", words)
+
+
+def send_loggers(survey: Survey) -> None:
+    """Send the levels of the loggers that the call has or may ask for, and of those above them."""
+    graph, root = survey.graph, logging.getLogger()
+    names = {one.name for one in graph.kept if type(one) is logging.Logger}
+    if "getLogger" in survey.names:
+        names.update(survey.texts, graph.module_steps)
+    names.update([name[:at] for name in names for at, sign in enumerate(name) if sign == "."])
+    known = map(root.manager.loggerDict.get, sorted(names))
+    loggers = [root, *(one for one in known if isinstance(one, logging.Logger))]
+    states = [
+        (logger.name, logger.level, logger.propagate, logger.disabled)
+        for logger in loggers
+        if logger.level != (logging.WARNING if logger is root else 0)
+        or logger.disabled
+        or not logger.propagate
+    ]
+    states = [state for state in states if is_new(graph, "logger", state[0])]
+    is_disabled = bool(root.manager.disable) and is_new(graph, "disabled loggers")
+    if states or is_disabled:
+        is_heard = any(type(one) is not logging.NullHandler for logger in loggers for one in logger.handlers)
+        set_loggers = GUEST(state_guest.set_loggers)
+        graph.add_call("the loggers", "", set_loggers, states, root.manager.disable, is_heard)
+
+
+def _call(survey: Survey, function: Any, *positional: object, **named: object) -> None:
+    graph = survey.graph
+    graph.add((container.CALL, graph.encode_call(function, positional, named, "its value", "")))
+
+
+def _recursion_limit(survey: Survey) -> None:
+    is_needed = Sign.RECURSES in survey.signs or "getrecursionlimit" in survey.names
+    if is_needed and sys.getrecursionlimit() != RECURSION_LIMIT:
+        _call(survey, sys.setrecursionlimit, sys.getrecursionlimit())
+
+
+def _digits(survey: Survey) -> None:
+    converts = Sign.FORMATS in survey.signs or not survey.names.isdisjoint(("int", "get_int_max_str_digits"))
+    if converts and sys.get_int_max_str_digits() != sys.int_info.default_max_str_digits:
+        _call(survey, sys.set_int_max_str_digits, sys.get_int_max_str_digits())
+
+
+def _field_size(survey: Survey) -> None:
+    limit = sys.modules["csv"].field_size_limit
+    if limit() != FIELD_SIZE:
+        _call(survey, limit, min(limit(), (1 << 31) - 1))
+
+
+def _print_options(survey: Survey) -> None:
+    numpy = sys.modules["numpy"]
+    now = numpy.get_printoptions()
+    changed = {
+        name: now[name] for name, default in PRINT_OPTIONS.items() if now.get(name, default) != default
+    }
+    if changed and Sign.FORMATS in survey.signs:
+        _call(survey, numpy.set_printoptions, **changed)
+
+
+def _pandas_options(survey: Survey) -> None:
+    # The public `get_option` warns of every deprecated option.
+    config = sys.modules["pandas._config.config"]
+    formats = Sign.FORMATS in survey.signs
+    changed = [
+        (name, value)
+        for name, option in sorted(config._registered_options.items())
+        if (value := reduce(getitem, name.split("."), config._global_config)) != option.defval
+        and (formats or not name.startswith(("display.", "styler.")))
+    ]
+    if changed:
+        _call(survey, GUEST(state_guest.set_options), sys.modules["pandas"].set_option, changed)
+
+
+def _sklearn_config(survey: Survey) -> None:
+    sklearn = sys.modules["sklearn"]
+    defaults = sys.modules["sklearn._config"]._global_config
+    changed = {name: value for name, value in sklearn.get_config().items() if value != defaults.get(name)}
+    changed.pop("display", None)
+    if changed:
+        _call(survey, sklearn.set_config, **changed)
+
+
+def _sent_anyway(survey: Survey) -> None:
+    """Do nothing: `FunctionCapture.send_library_settings` has sent it."""
+
+
+SETTINGS: Final[dict[str, Callable[[Survey], None]]] = {
+    r"sys\.setrecursionlimit": _recursion_limit,
+    r"sys\.set_int_max_str_digits": _digits,
+    r"csv\.field_size_limit": _field_size,
+    r"numpy\.(set_)?printoptions": _print_options,
+    r"pandas\.(set_option|option_context|options\..*)": _pandas_options,
+    r"sklearn\.(set_config|config_context)": _sklearn_config,
+    r"decimal\.(get|set|local)context|calendar\.setfirstweekday|numpy\.(seterr|errstate)": _sent_anyway,
+}
+"""For the names that a script changes, the functions that send the current value if the call can see it."""

@@ -1,0 +1,147 @@
+"""What the code of a walk reads, and how to add state that a call can do without."""
+
+from __future__ import annotations
+
+import dis
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import cache, cached_property
+from types import FunctionType
+from typing import TYPE_CHECKING, Any, Final
+
+from noria.work.call_setup import NO_SETUP, CallSetup
+from noria.work.capture.origins import CannotTravel
+from noria.work.capture.recipes import guest_function
+from noria.work.capture.source_uses import Uses
+from noria.work.guest import container
+
+if TYPE_CHECKING:
+    from noria.work.capture.graph import FunctionCapture
+
+GUEST: Final = cache(guest_function)
+"""Returns the one copy of a function of `state_guest` that can be sent."""
+SEARCHED_BYTES: Final = 1 << 18
+ENCODED_NAME: Final = re.compile(rb"s([\x01-\x7f])(?=([A-Za-z_][\w.:]{0,126}))")
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """An executor's options for all its calls.
+
+    Attributes
+    ----------
+    first
+        A function and its arguments, which the sandbox calls before it builds anything else.
+    is_seeded
+        Whether the executor has a seed.
+    """
+
+    first: tuple[Callable[..., Any], tuple[object, ...]] | None = None
+    setup: CallSetup = NO_SETUP
+    is_seeded: bool = False
+
+    def initializes(self, names: dict[str, Any], name: str) -> bool:
+        """Return whether the initializer's own code assigns a global."""
+        function = self.setup.initializer
+        if type(function) is not FunctionType or function.__globals__ is not names:
+            return False
+        steps = dis.get_instructions(function)
+        return any(step.opname == "STORE_GLOBAL" and step.argval == name for step in steps)
+
+
+NO_OPTIONS: Final = Options()
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A function that is sent as source."""
+
+    text: str
+    label: str
+    uses: Uses
+    names: dict[str, Any]
+    """Its globals."""
+    home: str
+    is_users: bool
+    is_needed: bool
+    """False for the code that a library brings along, most of which never runs."""
+
+
+class Survey:
+    """The code and data of a walk so far. `data` is the encoded entry or call, which is in no step."""
+
+    def __init__(self, graph: FunctionCapture, data: bytes) -> None:
+        self.graph = graph
+        self.data = data
+        self.sources = [source for source in graph.sources if source.is_needed]
+        self.signs = {sign for source in self.sources for sign in source.uses.reads.signs}
+
+    @cached_property
+    def names(self) -> set[str]:
+        """The names in the needed code, including those of attributes."""
+        return {name for source in self.sources for name in source.uses.all_names}
+
+    @cached_property
+    def texts(self) -> set[str]:
+        """The short texts in the code, and those in the first part of the data that look like names."""
+        steps = (
+            step
+            for step in self.graph.steps
+            if step[0] in (container.GLOBAL, container.FILL, container.DEFAULTS, container.CALL)
+        )
+        data = b"".join(part[:SEARCHED_BYTES] for part in (self.data, *(step[-1] for step in steps)))
+        found = ENCODED_NAME.findall(data[: 4 * SEARCHED_BYTES])
+        texts = {text[: size[0]].decode() for size, text in found if len(text) >= size[0]}
+        return texts.union(self.graph.texts, *(source.uses.reads.texts for source in self.sources))
+
+    def libraries(self) -> set[str]:
+        """Return the top-level names of the runtime's modules that the call uses."""
+        imports = (statement.module for source in self.sources for statement in source.uses.imports)
+        found = {name.partition(".")[0] for name in (*self.graph.modules_used, *imports)}
+        if self.graph.guest.is_science:
+            found.update(self._packages_in_data())
+        return found
+
+    def _packages_in_data(self) -> Iterator[str]:
+        yield "numpy"
+        for kind in set(map(type, self.graph.seen.met.values())):
+            yield str(kind.__module__).partition(".")[0]
+
+
+def is_new(graph: FunctionCapture, *key: object) -> bool:
+    """Return True the first time that a function and its arguments ask about a piece of state."""
+    is_first = key not in graph.carried
+    graph.carried[key] = None
+    return is_first
+
+
+def attempt(
+    graph: FunctionCapture, action: Callable[[], object], bytes_max: int, *, drains: bool = True
+) -> str:
+    """Add the steps of an action and return nothing, or leave them all out and return the reason.
+
+    With `drains`, the attempt includes all that the action's objects depend on.
+    """
+    mark, steps, buffers = graph.mark(), len(graph.steps), len(graph.buffers)
+    before = set(graph.used_names), set(graph.introspection), set(graph.imported), graph.traits
+    is_lenient, graph.lenient = graph.lenient, False
+    try:
+        action()
+        if drains:
+            graph.drain()
+            graph.complete_modules()
+        size = sum(len(part) for step in graph.steps[steps:] for part in step if type(part) in (str, bytes))
+        size += sum(buffer.size for buffer in list(graph.buffers.numbers)[buffers:])
+        if size <= bytes_max:
+            return ""
+        reason = f"it has more than {bytes_max >> 20} MiB"
+    except CannotTravel as error:
+        reason = error.reason
+    except RecursionError:
+        reason = "it is nested too deeply"
+    finally:
+        graph.lenient = is_lenient
+    graph.roll_back(mark)
+    graph.used_names, graph.introspection, graph.imported, graph.traits = before
+    return reason

@@ -1,0 +1,166 @@
+"""Tell the user of what a call looked for in vain, if the script has it.
+
+A miss comes from the watchers of `noria.work.state_guest`, or is the call's own error. Both are a miner's
+text, so they only choose among messages: nothing is ever sent because of them.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import warnings
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from importlib.machinery import PathFinder
+from typing import Final
+
+from noria.work.capture.origins import CannotTravel
+from noria.work.capture.source import cell_name
+from noria.work.results.notices import MISSED, SandboxWarning
+from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
+
+NOTICES_MAX: Final = 256
+WORDS_MAX: Final = 16
+"""The most misses in one notice."""
+COMPUTED: Final = "the call computes its name, and only what the code names is sent"
+NO_ATTRIBUTE: Final = re.compile(r"module '([\w.]+)' has no attribute '(\w+)'")
+NO_IMPORT: Final = re.compile(r"cannot import name '(\w+)' from '([\w.]+)'")
+NO_MODULE: Final = re.compile(r"No module named '([\w.]+)'")
+NO_NAME: Final = re.compile(r"name '(\w+)' is not defined")
+RECURSION: Final = (
+    "the sandbox allows 1,000 nested calls, and this process {:,}: call sys.setrecursionlimit in the "
+    "function, or in the executor's initializer="
+)
+
+Walk = tuple[Container[tuple[str, str]], Container[str], Mapping[str, str]]
+"""The globals and the modules that were sent, and the reasons against some others by their full names."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unsent:
+    """What stayed behind when a call was submitted."""
+
+    variables: frozenset[str] = frozenset()
+    has_env: bool = False
+    """Whether the user has chosen the call's variables."""
+    walks: Sequence[Walk] = ()
+    searched: Collection[str] = ()
+    """The modules whose code computes the names of its globals."""
+    cells: Mapping[str, str] = field(default_factory=dict)
+    """The file of each notebook cell, by the name that it has in the unit."""
+
+    def listener(self) -> Callable[[str], None]:
+        """Return a function that warns of the misses in one unit's notices, if the script has them."""
+        heard: set[str] = set()
+
+        def warn(notice: str) -> None:
+            if notice not in heard and len(heard) < NOTICES_MAX:
+                heard.add(notice)
+                for text in self._texts(notice):
+                    warnings.warn(text, SandboxWarning, stacklevel=1)
+
+        return warn
+
+    def explain(self, error: Exception, notices: list[str]) -> Exception:
+        """Return the call's error with notes on its misses, or `CannotTravel` for an unsent global."""
+        for module, name in self._lookups(error):
+            if refusal := self._refusal(module, name):
+                return refusal
+        notes = [text for notice in notices[:COUNT_MAX] for text in self._texts(notice)]
+        if type(error) is ModuleNotFoundError and (found := NO_MODULE.match(str(error))):
+            notes.append(self._module_advice(found[1]))
+        elif type(error) is RecursionError and sys.getrecursionlimit() > 1000:
+            notes.append(RECURSION.format(sys.getrecursionlimit()))
+        for note in dict.fromkeys(filter(None, notes)):
+            error.add_note(note)
+        return error
+
+    def with_cell_names(self, traceback: str) -> str:
+        """Name a notebook's cells as the notebook does. Its numbers would make unit ids vary."""
+        for name, file in self.cells.items():
+            traceback = traceback.replace(f'File "{name}"', f'File "{cell_name(file) or name}"')
+        return traceback
+
+    def _texts(self, notice: str) -> Iterator[str]:
+        for word in notice[:LENGTH_MAX].removeprefix(MISSED).split(" ")[:WORDS_MAX]:
+            kind, _, name = word.partition(":")
+            if name.isprintable() and (text := self._warning(kind, name)):
+                yield text
+
+    def _warning(self, kind: str, name: str) -> str:
+        if kind == "variable" and name in self.variables:
+            remedy = f'pass env={{"{name}": ...}} to the executor, or pass the value as an argument'
+            return f"a call read the environment variable {name}, which stays in this process: {remedy}"
+        if kind == "variables" and not self.has_env:
+            return "a call listed the environment, which has none of this process's variables: see env="
+        if kind == "arguments":
+            return "a call parsed sys.argv, which stays in this process: pass the arguments as a list"
+        if kind == "listing" and (left := [one for one in _names(name) if self._refusal(name, one)]):
+            return f"a call listed the module {name}, but {left[0]} was not sent: {_remedy(name)}"
+        if kind in ("attribute", "global"):
+            module, _, attribute = name.rpartition(".")
+            return str(self._refusal(module, attribute) or "")
+        if kind == "more":
+            return (
+                "a call looked for more absent variables and names than it can report: see env= and packages="
+            )
+        return self._module_advice(name) if kind == "module" else ""
+
+    def _lookups(self, error: Exception) -> Iterator[tuple[str, str]]:
+        """Yield the (module, name) that an error may be about."""
+        text = error.args[0] if len(error.args) == 1 and type(error.args[0]) is str else ""
+        if type(error) is AttributeError and (found := NO_ATTRIBUTE.match(text)):
+            yield found[1], found[2]
+        elif type(error) is ImportError and (found := NO_IMPORT.match(text)):
+            yield found[2], found[1]
+        elif type(error) is NameError and (found := NO_NAME.match(text)):
+            yield from ((module, found[1]) for module in sorted(self.searched))
+        elif type(error) is KeyError:
+            yield from ((module, text) for module in sorted(self.searched))
+
+    def _refusal(self, module: str, name: str) -> CannotTravel | None:
+        if name.startswith("__") or name not in _names(module):
+            return None
+        is_sent = any(module in modules for _, modules, _ in self.walks)
+        if not is_sent or any((module, name) in bound for bound, _, _ in self.walks):
+            return None
+        what = f"{module}.{name}"
+        if reason := self._reason(what):
+            return CannotTravel(what, reason, "create it inside the function", "")
+        return CannotTravel(what, COMPUTED, _remedy(module), "")
+
+    def _module_advice(self, name: str) -> str:
+        root = name.partition(".")[0]
+        if root in sys.stdlib_module_names or root.startswith("noria") or not _is_here(name):
+            return ""
+        reason = self._reason(name) or "no import statement of the call names it"
+        return f'the module {name} was not sent ({reason}): name it in packages=["{root}"]'
+
+    def _reason(self, what: str) -> str:
+        return next((refusals[what] for *_, refusals in self.walks if what in refusals), "")
+
+
+NOTHING_UNSENT: Final = Unsent()
+
+
+def _names(module: str) -> Collection[str]:
+    names: Collection[str] = getattr(sys.modules.get(module), "__dict__", ())
+    return names
+
+
+def _remedy(module: str) -> str:
+    if module == "__main__":
+        return "put the candidates in a dictionary and search that"
+    return f'name it in the code, or send its whole module with packages=["{module.partition(".")[0]}"]'
+
+
+def _is_here(module: str) -> bool:
+    """Whether this machine has a module. No code runs to find that out."""
+    parent = module.rpartition(".")[0]
+    path = getattr(sys.modules.get(parent), "__dict__", {}).get("__path__", ()) if parent else None
+    with suppress(ValueError, OSError, KeyError):
+        return module in sys.modules or (
+            module.replace(".", "").isidentifier() and PathFinder.find_spec(module, path) is not None
+        )
+    return False

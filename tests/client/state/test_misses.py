@@ -1,0 +1,171 @@
+"""State that stays behind is named by a warning or an error."""
+
+import time
+import warnings
+
+import pytest
+
+from noria import CannotTravel, LocalExecutor, SandboxWarning
+from noria.work.capture.scripts import read_script
+from noria.work.functions import capture
+from noria.work.results.misses import Unsent
+
+pytestmark = pytest.mark.slow
+
+CONFIG = {"config.py": "RATE = 5\ndef load(): return 1", "plugin.py": ""}
+WARNED = {
+    "import os\ndef call(): return os.environ.get('STUDY_LEVEL')": 'env={"STUDY_LEVEL"',
+    "import os\ndef call(): return 'study_level'.upper() in os.environ": "STUDY_LEVEL",
+    "from os import getenv as get\ndef call(): return get('STUDY_LEVEL')": "STUDY_LEVEL",
+    "import os\ndef call(): return os.path.expandvars('$STUDY_LEVEL')": "STUDY_LEVEL",
+    "import os\ndef call(): return [key for key in os.environ if 'STUDY' in key]": "listed the environment",
+    "import os\ndef call(): return [os.getenv(f'A{n}') for n in range(99)]": "more absent variables",
+    "import argparse\ndef call(words=None): return argparse.ArgumentParser().parse_args(words) and 1": "argv",
+    "import config\ndef get(owner): return getattr(owner, 'ETAR'[::-1], 1)\ndef call(): return get(config)": (
+        "config.RATE"
+    ),
+    "import config\ndef call(): return len(config.__dict__)": "listed the module config",
+    "RATE = 5\ndef call():\n try: return globals()['ETAR'[::-1]]\n except KeyError: return 1": "study.RATE",
+    "RATE = 5\ndef call():\n try: return eval('ETAR'[::-1])\n except Exception: return 1": "study.RATE",
+    "def call():\n try: __import__('nigulp'[::-1])\n except ImportError: return 1": r'packages=\["plugin"\]',
+    "import functools\n@functools.cache\ndef big(): return bytearray(2 << 20)\nbig()\ndef call(): big()": (
+        "the cache of big"
+    ),
+    "import csv\ncsv.register_dialect('a')\ndef call(): csv.list_dialects()\n"
+    "def undo(): csv.unregister_dialect('a')": r"register_dialect.* \(study.py:2\).*initializer=",
+    "import random\nstate = random.getstate()\nrandom.seed(1)\ndef call(): return random.random()\n"
+    "def undo(): random.setstate(state)": "seed= to the executor",
+    "import colorsys\nfrom unittest import mock\npatcher = mock.patch('colorsys.rgb_to_yiq')\n"
+    "patcher.start()\nundo = patcher.stop\ndef call(): return colorsys.rgb_to_yiq(0, 0, 0)": "is patched",
+}
+
+
+@pytest.mark.parametrize(("text", "pattern"), WARNED.items(), ids=range(len(WARNED)))
+def test_a_warning_names_what_stayed_behind(text, pattern, sandbox, load, monkeypatch):
+    monkeypatch.setenv("STUDY_LEVEL", "secret value")
+    study = load(text, CONFIG)
+    with pytest.warns(SandboxWarning, match=pattern):
+        sandbox.submit(study.call).result()
+    with warnings.catch_warnings(action="ignore"):
+        assert b"secret value" not in capture(study.call).part
+
+
+def test_a_variable_is_judged_as_it_was_at_submit(sandbox, load, monkeypatch):
+    study = load("import os\ndef call(): return os.environ['STUDY_LEVEL']")
+    with monkeypatch.context() as patch:
+        patch.setenv("STUDY_LEVEL", "5")
+        future = sandbox.submit(study.call)
+    assert isinstance(future.exception(), KeyError)
+    assert "env=" in future.exception().__notes__[0]
+
+
+def test_a_miss_arrives_beside_another_warning_and_an_extended_result(sandbox, load, monkeypatch):
+    monkeypatch.setenv("STUDY_LEVEL", "5")
+    study = load("import os\ndef call(): return list({0.5, 2.5}), KeyError(os.getenv('STUDY_LEVEL'))")
+    with pytest.warns(SandboxWarning) as caught:
+        assert isinstance(sandbox.submit(study.call).result()[1], KeyError)
+    assert ["STUDY_LEVEL" in str(one.message) for one in caught] == [False, True]
+
+
+def test_each_call_of_a_scientific_group_reports(sandbox, load, monkeypatch, science):
+    monkeypatch.setenv("STUDY_LEVEL", "5")
+    study = load("import os, numpy\ndef call(name): return numpy.size(os.getenv(name))")
+    with pytest.warns(SandboxWarning, match="STUDY_LEVEL") as caught:
+        assert list(sandbox.map(study.call, ["A", "STUDY_LEVEL", "B"], chunksize=3)) == [1, 1, 1]
+    assert len(caught) == 1
+
+
+@pytest.mark.parametrize(
+    "lookup", ["getattr(config, name[::-1])", "globals()[name[::-1]]", "eval(name[::-1])"]
+)
+def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sandbox, load):
+    study = load(f"import config\nRATE = 5\ndef call(name): return {lookup}", CONFIG)
+    with pytest.raises(CannotTravel, match=r"\.RATE cannot be sent"):
+        sandbox.submit(study.call, "ETAR").result()
+    with pytest.raises((AttributeError, KeyError, NameError)):
+        sandbox.submit(study.call, "ABSENT").result()
+
+
+def test_a_package_that_cannot_be_copied_is_imported_with_a_warning(load):
+    files = {
+        "lab/__init__.py": "",
+        "lab/core.py": "ITEMS = (n for n in [4])\ndef first(): return next(ITEMS)",
+    }
+    study = load("from lab import core\ndef call(): return core.first()", files)
+    with LocalExecutor(1, packages=["lab"]) as executor:
+        for call in ((study.call,), (lambda function: function(), study.call)):
+            with pytest.warns(SandboxWarning, match="imports lab afresh.*ITEMS"):
+                assert executor.submit(*call).result() == 4
+
+
+@pytest.mark.parametrize(
+    "word", ["module:" + "a." * 400, "module:.", "module:\0", "global:", "listing:", ":"]
+)
+def test_a_miners_nonsense_is_ignored(word):
+    with warnings.catch_warnings(record=True) as caught:
+        Unsent().listener()(f"missed: {word} variable:PATH attribute:os.sep")
+    assert caught == []
+
+
+CLOCKS = """
+import dataclasses, datetime, logging, time
+from datetime import date, datetime as moment
+START, now = time.time(), moment.now
+@dataclasses.dataclass
+class Row:
+    created: moment = dataclasses.field(default_factory=moment.now)
+row = Row()
+def call(born):
+    {}
+"""
+DATED = [
+    "return date.today().year - born",
+    "return moment.now() - born",
+    "today = datetime.datetime.utcnow(); return born < today",
+    "return time.strftime('%Y')",
+    "return time.localtime().tm_year",
+    "seconds = time.time(); return moment.fromtimestamp(seconds, datetime.UTC)",
+    "return time.time() - born.timestamp()",
+    "return time.time() - START",
+    "return now()",
+    "return Row()",
+    "return born.Timestamp('now')",
+]
+UNDATED = [
+    "start = time.time(); return time.time() - start",
+    "start = time.perf_counter(); return time.perf_counter() - start",
+    "start = moment.now(); return (moment.now() - start).total_seconds()",
+    "end = time.time() + 1\n    while time.time() < end: pass",
+    "print(f'{moment.now():%H:%M} began'); logging.info('%s', time.strftime('%X'))",
+    "return time.gmtime(born), time.strftime('%Y', born), born.now, born.today()",
+    "return row.created",
+]
+
+
+@pytest.mark.parametrize("body", DATED + UNDATED)
+def test_only_the_clocks_absolute_value_warns(body, load):
+    study = load(CLOCKS.format(body))
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        capture(study.call)
+    assert ["today's date" in str(one.message) for one in caught] == [True] * (body in DATED)
+
+
+def test_a_script_that_reads_the_date_warns(tmp_path):
+    (tmp_path / "age.py").write_text("from datetime import date as day\ndef main(): return day.today().year")
+    with pytest.warns(SandboxWarning, match="today's date"):
+        read_script(tmp_path / "age.py")
+
+
+def test_local_time_warns_only_outside_utc(load, monkeypatch):
+    study = load("import datetime\ndef call(seconds): return datetime.datetime.fromtimestamp(seconds)")
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", "UTC")
+            time.tzset()
+            capture(study.call)
+            patch.setenv("TZ", "EET-2")
+            time.tzset()
+            with pytest.warns(SandboxWarning, match="time zone is UTC"):
+                capture(study.call)
+    finally:
+        time.tzset()
