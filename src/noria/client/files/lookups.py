@@ -26,6 +26,8 @@ from noria.client.files.path_values import ANY
 from noria.client.files.sought import LOOKUPS, Sought, may_use_files
 from noria.client.files.survey import Survey, is_own, survey
 from noria.client.files.unit_files import Review
+from noria.work.capture.origins import GuestModules
+from noria.work.capture.state.own_packages import mounted
 from noria.work.files.source import FolderSource
 from noria.work.results.notices import SandboxWarning
 
@@ -151,6 +153,9 @@ class Lookups:
         sought = Sought(lambda module: self._is_native or module.partition(".")[0] in self.packages)
         if may_use_files(found.names):
             sought.add_call(*call, found.functions)
+        # The capture moves a path inside a named package to the files that travel with it.
+        own = GuestModules(own=frozenset(() if self._is_native else self.packages))
+        sought.patterns = [path for path in sought.patterns if mounted(path, own) is path]
         if sought.size > NODES_MAX:
             self._large[kind] = sought
         return sought

@@ -303,7 +303,7 @@ def _is_generated(value: Any) -> bool:
     """Whether `dataclasses` generated this attribute."""
     if not isinstance(value, FunctionType):
         return value is None or isinstance(value, tuple)
-    inner: object = attribute_of(value, "__wrapped__", value)
+    inner = getattr(value, "__wrapped__", value)
     return inner.__code__.co_qualname.startswith("__create_fn__.") or inner.__module__ == "dataclasses"
 
 
