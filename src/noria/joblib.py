@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
@@ -30,6 +31,7 @@ from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
 from noria.native.client.executor import NativeExecutor
 from noria.native.kit import chunks
+from noria.work.results.notices import SandboxWarning
 
 try:
     from joblib import parallel as joblib_parallel
@@ -44,6 +46,7 @@ NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters)
 LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters)
 NATIVE_SETTINGS: Final = frozenset(inspect.signature(NativeExecutor).parameters) - {"refused"}
 SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "native", "executor"}
+SETUP: Final = frozenset({"env", "initializer", "initargs"})
 USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
 
 
@@ -109,12 +112,16 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         **settings: object,
     ) -> int:
         """Prepare for a `Parallel`, or hand it to threads if it asks for them."""
-        if misplaced := (SETTINGS | NATIVE_SETTINGS).intersection(settings):
+        if misplaced := (SETTINGS | NATIVE_SETTINGS).intersection(settings) - SETUP:
             raise InvalidSetting(f"Parallel does not take {min(misplaced)}: set it for the block, `{USAGE}`")
         if prefer == "threads" or require == "sharedmem":
             threads = joblib_parallel.ThreadingBackend(nesting_level=self.nesting_level)
             raise joblib_parallel.FallbackToBackend(threads)
         if parallel is not self.parallel:
+            # Other backends take these here, and a program that does not depend on them is right.
+            if ignored := [name for name in sorted(SETUP) if settings.get(name)]:
+                text = f"Parallel ignores {ignored[0]}: set it for the block, `{USAGE}`"
+                warnings.warn(text, SandboxWarning, stacklevel=1)
             raise joblib_parallel.FallbackToBackend(NoriaBackend(self._runner, parallel, self.nesting_level))
         return self.effective_n_jobs(n_jobs)
 

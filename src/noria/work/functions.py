@@ -26,7 +26,7 @@ from noria.work import state_guest
 from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture import archive
 from noria.work.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
-from noria.work.capture.data_warnings import warn_of_data
+from noria.work.capture.data_warnings import warn_of_data, warn_of_moments
 from noria.work.capture.data_writer import CyclicValue, shared_within
 from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.work.capture.libraries import LibraryVersionDiffers
@@ -318,6 +318,7 @@ class CapturedFunction:
                 raise _too_large(error) from None
             raise
         warn_of_data(self.name, self._graph, graph, data)
+        warn_of_moments(graph, arguments)
         return archive.pack_arguments(tuple(graph.steps), data), graph
 
     def __repr__(self) -> str:

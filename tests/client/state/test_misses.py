@@ -150,6 +150,13 @@ def test_only_the_clocks_absolute_value_warns(body, load):
     assert ["today's date" in str(one.message) for one in caught] == [True] * (body in DATED)
 
 
+def test_seconds_warn_beside_an_argument_that_is_a_moment(load):
+    captured = capture(load(CLOCKS.format("return time.time() - born['at']")).call)
+    captured.call(({"at": 3.5},))
+    with pytest.warns(SandboxWarning, match="today's date"):
+        captured.call(({"at": 1.7e9},))
+
+
 def test_a_script_that_reads_the_date_warns(tmp_path):
     (tmp_path / "age.py").write_text("from datetime import date as day\ndef main(): return day.today().year")
     with pytest.warns(SandboxWarning, match="today's date"):

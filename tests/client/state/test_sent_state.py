@@ -231,6 +231,12 @@ def test_the_log_has_the_lines_of_the_scripts_level(sandbox, load, caplog):
     assert future.log == "epoch 1\n"
 
 
+def test_a_function_that_an_edit_has_only_moved_is_sent(sandbox, load, tmp_path):
+    study = load("RATE = 1\ndef call(): return RATE\n")
+    (tmp_path / "study.py").write_text("# A remark.\nRATE = 2\ndef call(): return RATE\n")
+    assert sandbox.submit(study.call).result() == 1
+
+
 def test_a_subclass_of_a_table_returns_with_its_metadata(sandbox, load, science):
     study = load("""
         import pandas as pd

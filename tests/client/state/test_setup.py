@@ -6,7 +6,7 @@ import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor, Remote
+from noria import LocalExecutor, Remote, SandboxWarning
 from noria.primitives.errors import InvalidOption
 from tests.client.network_world import executor, world
 
@@ -67,6 +67,8 @@ def test_a_returned_object_keeps_the_setup_but_does_not_save_it(study):
 def test_joblib_passes_the_setup_on(study):
     with joblib.parallel_config(backend="noria", local=True, max_workers=1, **options(study)):
         assert joblib.Parallel()(joblib.delayed(study.call)(x) for x in range(3)) == wanted(0, 1, 2)
+        with pytest.warns(SandboxWarning, match="Parallel ignores initializer"):
+            joblib.Parallel(initializer=print)([joblib.delayed(abs)(1)])
 
 
 @pytest.mark.long

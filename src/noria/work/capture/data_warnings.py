@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import datetime
+import re
 import time
 from functools import lru_cache
+from itertools import islice
 from types import BuiltinMethodType, FunctionType
+from typing import Any
 
 from noria.primitives.syntax import parse_quietly
 from noria.work.capture import source_clocks
@@ -51,12 +54,26 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         Risk.SET_ORDER.warn(name)
 
 
+def warn_of_moments(walk: FunctionCapture, arguments: object) -> None:
+    """Warn if code compares `time.time()` with something, and a call's arguments hold seconds since 1970."""
+    for source in walk.sources:
+        if source.is_users and "time" in source.uses.all_names and _has_moment(arguments, depth=4):
+            everything = frozenset(re.findall(r"\w+", source.text))
+            if Risk.DATE in _clock_risks(source.text, frozenset(), everything, time.tzname):
+                Risk.DATE.warn(source.label)
+
+
+def _has_moment(value: Any, depth: int = 0) -> bool:
+    if depth and type(value) in (list, tuple, dict):
+        items = islice(value.values() if type(value) is dict else value, 16)
+        return any(_has_moment(item, depth - 1) for item in items)
+    return type(value) in (int, float) and source_clocks.EPOCH_SECONDS_MIN <= value < 1 << 31
+
+
 def _warn_of_clocks(source: Source) -> None:
     values = [(name, source.names.get(name)) for name in source.uses.names]
     classes = frozenset(name for name, one in values if type(one) is type and issubclass(one, datetime.date))
-    moments = frozenset(
-        name for name, one in values if type(one) is float and one > source_clocks.EPOCH_SECONDS_MIN
-    )
+    moments = frozenset(name for name, one in values if _has_moment(one, depth=2))
     for risk in _clock_risks(source.text, classes, moments, time.tzname):
         risk.warn(source.label)
 

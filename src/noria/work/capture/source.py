@@ -166,6 +166,7 @@ def _extract_source(code: CodeType, module_globals: dict[str, Any]) -> FunctionS
             "prompt)",
             "define it in a file or in a cell without magics",
         )
+    code = _moved(code, file)
     node = _find(code, file)
     text, line = _text(code, node, file)
     sent: CodeType | None = find_code(_compile(text, ANNOTATIONS_AS_TEXT), code.co_name)
@@ -239,6 +240,15 @@ def _nested(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _nested(constant)
+
+
+def _moved(code: CodeType, file: _File) -> CodeType:
+    """Give code the line at which its unchanged source is now, after an edit or IPython's autoreload."""
+    if not _holds(file, code):
+        for line, name in sorted(file.functions):
+            if name == code.co_name and _holds(file, moved := code.replace(co_firstlineno=line)):
+                return moved
+    return code
 
 
 def _find(code: CodeType, file: _File) -> Def | ast.Lambda:
