@@ -92,7 +92,7 @@ def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy:
         raise ArchiveTooLarge(
             f"{len(steps)} functions, classes and globals; at most {MAX_STEPS} can be sent; {remedy}"
         )
-    size = len(last) + sum(len(field) for step in steps for field in step if isinstance(field, str | bytes))
+    size = len(last) + sum(len(field) for step in steps for field in step if type(field) in (str, bytes))
     if size < limit:
         part = container.pack_part(tag, steps, last)
         size = len(part)

@@ -11,7 +11,6 @@ import sys
 import typing
 from contextlib import suppress
 from functools import cache, partial, singledispatch
-from pathlib import Path
 from types import CellType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -142,7 +141,7 @@ def _add_source(
     """Add a function as source and defer its dependencies."""
     code, qualified = function.__code__, function.__qualname__
     shown = source.cell_name(code.co_filename) if home == "__main__" else ""
-    label = f"{qualified}, {shown or Path(code.co_filename).name}:{code.co_firstlineno}"
+    label = f"{qualified}, {shown or source.base_name(code.co_filename)}:{code.co_firstlineno}"
     if origin_of(home, graph.guest) is Origin.RUNTIME:
         home_number = graph.visit(sys.modules[home], needed_by)
     else:

@@ -23,7 +23,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
@@ -57,6 +56,7 @@ from noria.work.capture.origins import (
 from noria.work.capture.pickled import Pickled, visit_pickled
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.science_writer import ScienceWriter
+from noria.work.capture.source import base_name
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, Options, Source
@@ -76,6 +76,7 @@ APPEND_ONLY: Final = (
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
+OPEN_NAMES: Final = frozenset(kind.__name__ for kind in recipes.OPEN_TYPES)
 CACHED: Final = type(cache(len))
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
 KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
@@ -312,8 +313,8 @@ class FunctionCapture:
     def expect_added_attributes(self) -> None:
         """Extend the results if they may hold a counter, ordered dictionary or generator with attributes."""
         present = {*map(type, self.seen.met.values()), *self.classes.values()}
-        self.has_open_types |= any(
-            kind in present or kind.__name__ in self.used_names for kind in recipes.OPEN_TYPES
+        self.has_open_types |= not (
+            present.isdisjoint(recipes.OPEN_TYPES) and self.used_names.isdisjoint(OPEN_NAMES)
         )
         if (self.sets_attributes and self.has_open_types) or any(
             map(recipes.has_added_attributes, self.kept)
@@ -550,10 +551,10 @@ class FunctionCapture:
         if not code_file or code_file == file:
             if module != "__main__" and module in sys.modules:
                 return module.replace(".", "/") + ("/__init__.py" if file.endswith("__init__.py") else ".py")
-            return Path(file).name if file else "<main>"
+            return base_name(file) if file else "<main>"
         if code_file.startswith("<") or "ipykernel" in code_file:
             return self.cells.setdefault(code_file, f"<cell {len(self.cells) + 1}>")
-        return Path(code_file).name
+        return base_name(code_file)
 
     def drain(self) -> None:
         """Run the deferred actions, including any that they add."""

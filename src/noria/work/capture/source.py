@@ -13,6 +13,8 @@ import re
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any, Final
 
@@ -206,10 +208,17 @@ def _magic_cells(module_globals: dict[str, Any]) -> Iterator[_File]:
                     yield file
 
 
+@lru_cache(maxsize=MAX_CACHED)
+def base_name(file: str) -> str:
+    """Return a file's name without its folders. To parse the path at each submit would be slow."""
+    return Path(file).name
+
+
 def cell_name(file: str) -> str:
     """Return the name under which a notebook shows a cell, such as ``In[6]``; nothing for other files."""
-    shell = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()
-    found = getattr(getattr(shell, "compile", None), "format_code_name", lambda _: None)(file)
+    ipython = sys.modules.get("IPython.core.getipython")
+    shell = ipython and ipython.get_ipython()
+    found = shell and getattr(shell.compile, "format_code_name", lambda _: None)(file)
     return str(found[1]) if found else ""
 
 

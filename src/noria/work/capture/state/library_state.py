@@ -38,7 +38,7 @@ def send_library_state(survey: Survey, libraries: set[str]) -> None:
     """Treat every change to the libraries that a call uses."""
     graph = survey.graph
     implied = {"sys", "builtins"}
-    if not survey.names.isdisjoint(LOCAL_FORMATS):
+    if any(not LOCAL_FORMATS.isdisjoint(source.uses.all_names) for source in survey.sources):
         implied.add("locale")
     if "matplotlib" in libraries:
         implied.add("seaborn")

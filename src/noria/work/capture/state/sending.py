@@ -41,24 +41,27 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         survey = Survey(graph, data)
         if graph.guest.own and _searches_packages(survey):
             _send_whole_packages(graph)
-        send_computed_names(survey)
+        if survey.signs:
+            send_computed_names(survey)
         if graph.caches:
             send_caches(survey)
         libraries = survey.libraries()
         # A map encodes its calls late, and they must not see what the script has changed since.
         if is_new(graph, "libraries", frozenset(libraries), count):
             send_library_state(survey, libraries)
-    send_arguments(survey)
+    if survey.signs:
+        send_arguments(survey)
     if "logging" in libraries and graph.steps:
         send_loggers(survey)
     if graph.guest.own:
         locate_modules(graph)
-    if lookups := computed_lookups(survey):
+    if lookups := computed_lookups(survey) if survey.signs else set():
         graph.has_lookups = True
         graph.texts = graph.texts if graph.first else frozenset(survey.texts)
     if graph.guest.is_science:
         _return_tables(graph)
-    return _watchers(survey, lookups)
+    is_reading = any(one.uses.reads.signs or one.uses.reads.variables for one in graph.sources)
+    return _watchers(survey, lookups) if is_reading or graph.modules_used else []
 
 
 def _return_tables(graph: FunctionCapture) -> None:
