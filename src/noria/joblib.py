@@ -15,6 +15,7 @@ The block takes the settings of `Executor`, or ``local=True`` and those of `Loca
 
 from __future__ import annotations
 
+import contextvars
 import functools
 import inspect
 import warnings
@@ -91,6 +92,8 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         self._failure: Exception | None = None
         self._thread: ThreadPool | None = None
         self._callbacks = ThreadPoolExecutor(1)
+        self._context = contextvars.copy_context()
+        """Callbacks submit the later tasks, which need the caller's settings, such as those of `decimal`."""
 
     @property
     def executor(self) -> Executor | LocalExecutor | NativeExecutor:
@@ -129,6 +132,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         """Forget the previous call of a reused `Parallel`, whose tasks may have been different."""
         self._sizer, self._is_aborted, self._failure = batch_sizer(), False, None
         self._callbacks = ThreadPoolExecutor(1, "noria-joblib")
+        self._context = contextvars.copy_context()
 
     def stop_call(self) -> None:
         """End the thread for callbacks."""
@@ -148,7 +152,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         # The callback needs a lock that joblib holds while `submit` waits for room in the executor's queue.
         # On one of the executor's threads, it would keep that queue from ever draining.
         try:
-            self._callbacks.submit(callback, future)
+            self._callbacks.submit(self._context.copy().run, callback, future)
         except RuntimeError:
             # The call is over, or the interpreter is exiting.
             callback(future)

@@ -74,6 +74,7 @@ STANDARD: Final = GuestModules()
 """A runtime that has the standard library and nothing else."""
 SCIENCE: Final = STANDARD.with_science()
 """The runtime that also has NumPy, SciPy, pandas, scikit-learn and their companions."""
+FUTILE_WALKS_MAX: Final = 8
 NO_CODE: Final = SentCode(0, {}, ())
 
 Arguments = tuple[Sequence[object], Mapping[str, object]]
@@ -464,6 +465,8 @@ def _walk_until_stable(
     hints: WalkHints,
 ) -> tuple[FunctionCapture, bytes]:
     """Repeat the walk until it discovers no further shared objects or introspection."""
+    met: dict[int, object] = {}
+    futile = 0
     while True:
         try:
             graph, data = walk(guest, hints)
@@ -490,4 +493,10 @@ def _walk_until_stable(
             for notice in graph.notices:
                 warnings.warn(notice, SandboxWarning, stacklevel=1)
             return graph, data
+        # No further walk can share the parts that `__getstate__` or `__reduce__` makes anew each time.
+        futile += bool(graph.seen.again) and met.keys().isdisjoint(graph.seen.again)
+        if futile > FUTILE_WALKS_MAX:
+            reason = "its state is made anew for each copy, with parts that it holds twice"
+            raise CannotTravel("an object", reason, "pass its plain data instead", "")
+        met = graph.seen.met
         hints = next_hints

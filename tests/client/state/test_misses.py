@@ -86,6 +86,17 @@ def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sa
         sandbox.submit(study.call, "ABSENT").result()
 
 
+def test_state_that_is_new_in_each_walk_is_refused(load):
+    study = load("""
+        import threading
+        class Node:
+            def __init__(self, *parts): self.lock = threading.Lock()
+            def __reduce__(self): return Node, ([],) * 2
+        """)
+    with pytest.raises(CannotTravel, match="made anew"):
+        capture(id).call((study.Node(),))
+
+
 def test_a_package_that_cannot_be_copied_is_imported_with_a_warning(load):
     files = {
         "lab/__init__.py": "",

@@ -1,7 +1,11 @@
 """A call sees the state that the script has at submit. Any warning fails these tests."""
 
+import decimal
+
+import joblib
 import pytest
 
+import noria.joblib  # noqa: F401
 from noria import LocalExecutor
 from noria.work.functions import capture
 
@@ -134,6 +138,14 @@ PLAIN = {
         zoo.models.RATE = 5
         def call(kind="tree"): return getattr(zoo.models, f"fit_{kind}")()
         """,
+    "a name in another case": "RATE = 5\ndef call(name='rate'): return globals()[name.upper()]",
+    "a weak reference whose owner is not sent": """
+        import weakref
+        class Model: rate = 5
+        owner = Model()
+        models = weakref.WeakValueDictionary(a=owner)
+        def call(): return models["a"].rate
+        """,
     "a module from its parts": """
         import importlib, zoo.models
         zoo.models.RATE = 5
@@ -223,6 +235,13 @@ def test_the_command_line_is_sent_only_to_its_readers_and_without_the_folder(loa
     assert str(tmp_path).encode() not in capture(study.reads).part
 
 
+def test_joblibs_later_tasks_have_the_callers_context(sandbox, load):
+    study = load("import decimal\ndef call(): return decimal.getcontext().prec")
+    with decimal.localcontext(prec=5), joblib.parallel_config(backend="noria", executor=sandbox):
+        parallel = joblib.Parallel(pre_dispatch=1, batch_size=1)
+        assert parallel(joblib.delayed(study.call)() for _ in range(4)) == [5] * 4
+
+
 def test_the_log_has_the_lines_of_the_scripts_level(sandbox, load, caplog):
     study = load("import logging\ndef call(): logging.getLogger(__name__).info('epoch 1')")
     caplog.set_level("INFO")
@@ -278,7 +297,7 @@ def test_a_named_package_keeps_its_state_and_its_files(load):
         from lab import core
         vars(core).update(SCALE=7, OTHER=8)
         def call(): return core.facts()
-        def late(): return importlib.import_module("LAB.LATE".lower()).OTHER, vars(core)["scale".upper()]
+        def late(): return importlib.import_module("LAB.LATE".lower()).OTHER, vars(core)["ELACS"[::-1]]
         """,
         LAB,
     )

@@ -212,7 +212,7 @@ def test_a_file_that_changed_since_it_was_loaded_is_not_sent(tmp_path: Path, mon
     file.write_text("def f(x):\n    return x - 1\n")
     with pytest.raises(CannotTravel, match="was changed after it was loaded; load the module again"):
         capture(edited_module.f)
-    file.write_text("\n\n# moved down\ndef f(x):\n    return x + 1\n")
+    file.write_text("\n\n# moved down\ndef f(x):\n    return x + 2\n")
     with pytest.raises(CannotTravel, match="does not define it"):
         capture(edited_module.f)
 

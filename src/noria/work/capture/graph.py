@@ -19,6 +19,7 @@ import abc
 import errno
 import re
 import sys
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -77,6 +78,7 @@ APPEND_ONLY: Final = (
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
 OPEN_NAMES: Final = frozenset(kind.__name__ for kind in recipes.OPEN_TYPES)
+WEAK: Final = (weakref.WeakSet, weakref.WeakKeyDictionary, weakref.WeakValueDictionary)
 CACHED: Final = type(cache(len))
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
 KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
@@ -410,6 +412,10 @@ class FunctionCapture:
             return visit_class(self, value, needed_by)
         if type(value) is CACHED:
             self.caches.append(value)
+        elif type(value) in WEAK:
+            # A step of its own keeps a member alive, whose owner may not be sent.
+            members = value.values() if type(value) is weakref.WeakValueDictionary else value
+            self.seen.again.update((id(one), one) for one in members if self._may_vanish(one))
         elif self.guest.own and (path := mounted(value, self.guest)) is not value:
             return self.visit(path, needed_by)
         recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)
@@ -431,6 +437,9 @@ class FunctionCapture:
             return None
         recipe = recipes.reduce_object(value)
         return None if recipe is None else self.call(value, recipe, needed_by)
+
+    def _may_vanish(self, value: object) -> bool:
+        return id(value) not in self.seen.shared and not issubclass(type(value), type | FunctionType)
 
     def call(self, value: object, recipe: Recipe, needed_by: str) -> int:
         """Add the steps of an object's recipe. The object's contents may refer back to it."""

@@ -126,15 +126,14 @@ class Unsent:
         if not is_sent or any((module, name) in bound for bound, _, _ in self.walks):
             return None
         what = f"{module}.{name}"
-        if reason := self._reason(what):
-            return CannotTravel(what, reason, "create it inside the function", "")
-        return CannotTravel(what, COMPUTED, _remedy(module), "")
+        reason, _, remedy = self._reason(what).partition("; ")
+        return CannotTravel(what, reason or COMPUTED, remedy or _remedy(module), "")
 
     def _module_advice(self, name: str) -> str:
         root = name.partition(".")[0]
         if root in sys.stdlib_module_names or root.startswith("noria") or not _is_here(name):
             return ""
-        reason = self._reason(name) or "no import statement of the call names it"
+        reason = self._reason(name).partition("; ")[0] or "no import statement of the call names it"
         return f'the module {name} was not sent ({reason}): name it in packages=["{root}"]'
 
     def _reason(self, what: str) -> str:

@@ -44,9 +44,9 @@ def send_caches(survey: Survey) -> None:
         else:
             hits = min(cached.cache_info().hits, ENTRIES_MAX) if is_counted and is_first else 0
             reason = _fill(graph, cached, entries, hits)
-        if reason:
+        if why := reason.partition("; ")[0]:
             graph.notices[
-                f"the cache of {getattr(function, '__qualname__', 'a function')} stays behind ({reason}), so "
+                f"the cache of {getattr(function, '__qualname__', 'a function')} stays behind ({why}), so "
                 "a call computes its values again, from today's state: if that is right, call cache_clear() "
                 "before you submit"
             ] = None

@@ -6,6 +6,7 @@ guess is loud: see `noria.work.results.misses`.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator
 from functools import partial
@@ -13,11 +14,12 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.work.capture.functions import bind
-from noria.work.capture.origins import CannotTravel, Origin, origin_of
+from noria.work.capture.origins import CannotTravel, Origin, origin_of, science_packages
 from noria.work.capture.source_state import Sign
 from noria.work.capture.state.survey import Survey, attempt, is_new
 
 BYTES_MAX: Final = 8 << 20
+CASES: Final = frozenset({"lower", "upper"})
 LABEL: Final = "a computed name"
 
 
@@ -33,6 +35,8 @@ def send_computed_names(survey: Survey) -> None:
     if not signs:
         return
     texts = {part for text in survey.texts for part in (text, *text.split(":"), *text.rsplit(".", 1))}
+    for method in CASES & survey.names:
+        texts.update([getattr(text, method)() for text in texts])
     for name in _modules(survey, texts) if Sign.IMPORT in signs else ():
         if is_new(graph, "module", name):
             _send(survey, name, partial(graph.module, sys.modules[name], LABEL))
@@ -54,7 +58,9 @@ def _bind(survey: Survey, names: dict[str, Any], home: str, name: str) -> None:
 def _send(survey: Survey, what: str, action: partial[Any]) -> None:
     graph = survey.graph
     if reason := attempt(graph, action, BYTES_MAX):
-        if not graph.guest.is_science and reason.partition(" ")[0] in graph.guest.with_science().packages:
+        if not graph.guest.is_science and not science_packages().keys().isdisjoint(
+            re.findall(r"\w+", reason)
+        ):
             raise CannotTravel(what, reason, "use the scientific runtime", LABEL)
         graph.refusals[what] = reason
 

@@ -46,9 +46,9 @@ def send_library_state(survey: Survey, libraries: set[str]) -> None:
         if origin_of(change.module.__name__, graph.guest) is Origin.RUNTIME:
             _treat(survey, change)
     for module, name in _patched(survey):
-        if reason := _send_attribute(survey, module, (name,), vars(module)[name]):
-            text = f"{module.__name__}.{name} is patched only in this process ({reason}), and not in a call"
-            graph.notices[f"{text}: {REMEDY}"] = None
+        if why := _send_attribute(survey, module, (name,), vars(module)[name]).partition("; ")[0]:
+            text = f"{module.__name__}.{name} is patched only in this process ({why})"
+            graph.notices[f"{text}, and not in a call: {REMEDY}"] = None
 
 
 def _treat(survey: Survey, change: Change) -> None:

@@ -119,7 +119,7 @@ def is_new(graph: FunctionCapture, *key: object) -> bool:
 def attempt(
     graph: FunctionCapture, action: Callable[[], object], bytes_max: int, *, drains: bool = True
 ) -> str:
-    """Add the steps of an action and return nothing, or leave them all out and return the reason.
+    """Add the steps of an action and return nothing, or leave them out and return ``reason; remedy``.
 
     With `drains`, the attempt includes all that the action's objects depend on.
     """
@@ -135,11 +135,11 @@ def attempt(
         size += sum(buffer.size for buffer in list(graph.buffers.numbers)[buffers:])
         if size <= bytes_max:
             return ""
-        reason = f"it has more than {bytes_max >> 20} MiB"
+        reason = f"it has more than {bytes_max >> 20} MiB; pass it as an argument"
     except CannotTravel as error:
-        reason = error.reason
+        reason = f"{error.reason}; {error.remedy}"
     except RecursionError:
-        reason = "it is nested too deeply"
+        reason = "it is nested too deeply; flatten it"
     finally:
         graph.lenient = is_lenient
     graph.roll_back(mark)
