@@ -24,6 +24,9 @@ jobs:
         with:
           python-version: "3.11"
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
 
   wheel:
