@@ -24,6 +24,8 @@ CHANGES = (
     "edited",
     "reload",
     "redefinition",
+    "between_calls",
+    "after_submit",
     "initializer",
     "env",
 )
@@ -86,7 +88,8 @@ def all_cases(seed: int, only: str = "") -> list[Case]:
     for state in itertools.product(HOMES, HOLDERS, CHANGES, REACHES):
         if _makes_sense(*state):
             starts = ["python_m"] if state[0] == "sibling" else STARTS
-            choices = [Case(*state, start, way) for start in starts for way in WAYS]
+            ways = ["submit", "map", "chunksize"] if state[2] == "after_submit" else WAYS
+            choices = [Case(*state, start, way) for start in starts for way in ways]
             if wanted := [case for case in choices if not only or re.search(only, case.name)]:
                 cases += draws.choices(wanted, [WAYS[case.way] for case in wanted])
     draws.shuffle(cases)
@@ -110,7 +113,9 @@ def _makes_sense(home: str, holder_name: str, change: str, reach: str) -> bool:
     has_change = {
         "assignment": holder.assignment,
         "mutation": holder.mutation,
-        "initializer": holder.assignment or holder.mutation,
+        "between_calls": holder.change,
+        "after_submit": holder.change,
+        "initializer": holder.change,
         "env": holder_name.startswith("environment"),
         "edited": not is_script,
         "reload": not is_script,
@@ -152,22 +157,25 @@ def _cells(case: Case, number: int) -> Iterator[str]:
         "edited": edit,
         "reload": f"{edit}\nimportlib.reload(MODULE)",
         "redefinition": edited,
-        "initializer": _initializer(holder.mutation or holder.assignment),
+        "between_calls": f"probe.call_first({case.way!r}, call_N, item_N)\n{holder.change}",
+        "after_submit": _as_function(holder.change),
+        "initializer": _as_function(holder.change),
     }
     yield changes.get(case.change, "")
 
     options = {
-        "initializer": "initializer=prepare_N, initargs=(5,)",
+        "after_submit": "meanwhile=lambda: change_N(5)",
+        "initializer": "initializer=change_N, initargs=(5,)",
         "env": "env={'VAR_N': '5', 'SET_N': '5'}",
     }
     yield f"probe.check({number}, {case.way!r}, call_N, item_N, {options.get(case.change, '')})"
 
 
-def _initializer(statements: str) -> str:
+def _as_function(statements: str) -> str:
     """Return a function that runs the statements as the top level would, with its argument as the value."""
     assigned = re.findall(r"^(?:HOME\.|def |class )(\w+_N)(?= =|\()", statements, re.MULTILINE)
     declarations = "".join(f"global {name}\n" for name in sorted(set(assigned)))
-    return "def prepare_N(new):\n" + indent(declarations + statements.replace("NEW", "new"), "    ")
+    return "def change_N(new):\n" + indent(declarations + statements.replace("NEW", "new"), "    ")
 
 
 def _source(case: Case) -> str:

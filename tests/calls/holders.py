@@ -29,6 +29,11 @@ class Holder:
     only: str = ""
     python: tuple[int, int] = (3, 11)
 
+    @property
+    def change(self) -> str:
+        """One of the two changes. A mutation is the harder to notice."""
+        return self.mutation or self.assignment
+
 
 VARIABLES = {
     "global": Holder("x_N = OLD", "x_N", assignment="HOME.x_N = NEW"),

@@ -12,8 +12,6 @@ from textwrap import dedent
 from jupyter_client.kernelspec import KernelSpecManager
 from jupyter_client.manager import KernelManager
 
-WAIT_SECONDS = 280
-
 
 @dataclass(slots=True)
 class Output:
@@ -32,8 +30,9 @@ class CellFailed(Exception):
 class Kernel:
     """Runs cells, one after the other."""
 
-    def __init__(self, manager: KernelManager, client, folder: Path) -> None:
+    def __init__(self, manager: KernelManager, client, folder: Path, cell_seconds: float) -> None:
         self.folder = folder
+        self._cell_seconds = cell_seconds
         self._manager = manager
         self._client = client
 
@@ -61,12 +60,14 @@ class Kernel:
                     self._manager.interrupt_kernel()
 
         code = dedent(cell).strip("\n")
-        self._client.execute_interactive(code, timeout=WAIT_SECONDS, output_hook=show, stop_on_error=False)
+        self._client.execute_interactive(
+            code, timeout=self._cell_seconds, output_hook=show, stop_on_error=False
+        )
         return output
 
 
 @contextmanager
-def running_kernel(folder: Path) -> Iterator[Kernel]:
+def running_kernel(folder: Path, cell_seconds: float) -> Iterator[Kernel]:
     """Start a kernel that works in a folder. It uses Unix sockets, and none of the user's settings."""
     with tempfile.TemporaryDirectory() as private:
         manager = KernelManager(
@@ -81,8 +82,8 @@ def running_kernel(folder: Path) -> Iterator[Kernel]:
         client = manager.blocking_client()
         try:
             client.start_channels(hb=False)
-            client.wait_for_ready(WAIT_SECONDS)
-            yield Kernel(manager, client, folder)
+            client.wait_for_ready(cell_seconds)
+            yield Kernel(manager, client, folder, cell_seconds)
         finally:
             client.stop_channels()
             manager.shutdown_kernel()

@@ -96,7 +96,7 @@ def _run_program(start: str, cells: list[str], folder: Path) -> str:
     (folder / file).write_text("\n# %%\n".join(cells) + "\n")
     try:
         if start == "notebook":
-            with running_kernel(folder) as kernel:
+            with running_kernel(folder, PROGRAM_SECONDS) as kernel:
                 for cell in filter(None, cells):
                     kernel.run(cell)
         else:

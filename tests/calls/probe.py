@@ -18,56 +18,72 @@ WAIT_SECONDS = 240
 ITEMS = {"submit": 1, "map": 8, "chunksize": 4, "joblib": 4, "dask": 1}
 
 
+def _nothing():
+    pass
+
+
 class Probe:
     """Checks calls on one tier. Calls without options share an executor, as those of a real program do."""
 
     def __init__(self, tier):
         self._tier = tier
         self._shared = {}
+        self._warnings = []
         _reset_libraries()
 
-    def check(self, number, way, function, item, **options):
+    def call_first(self, way, function, item):
+        """Make a call before the change, from which Noria may keep something. Only its warnings count."""
+        self._answer(way, function, [item], _nothing, {})
+
+    def check(self, number, way, function, item, meanwhile=_nothing, **options):
+        """Record a case. `meanwhile` runs between the submission and the wait for the results."""
         items = [item] * ITEMS[way]
         record = {"number": number, "forked": _forked(function, items, **options)}
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
-            try:
-                record["results"] = self._results(way, function, items, options)
-                own = [each for each in caught if each.category.__module__.startswith("noria")]
-                record["messages"] = [str(each.message) for each in own]
-            except (Exception, SystemExit) as error:
-                text = " ".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
-                has_remedy = isinstance(error, ImportError) and "packages=" in text
-                record["error"] = text
-                record["messages"] = [text] if has_remedy or isinstance(error, noria.CannotTravel) else []
+        record |= self._answer(way, function, items, meanwhile, options)
         with Path("outcomes").open("a") as file:
             print(json.dumps(record, default=repr), file=file)
+        self._warnings.clear()
         _reset_libraries()
 
     def close(self):
         for executor in self._shared.values():
             executor.shutdown()
 
-    def _results(self, way, function, items, options):
+    def _answer(self, way, function, items, meanwhile, options):
+        """Return Noria's results or its error, and the messages that may name what stayed behind."""
+        try:
+            with warnings.catch_warnings(record=True, action="always") as caught, ExitStack() as stack:
+                results = _call(self._executor(way, options, stack), way, function, items, meanwhile)
+        except (Exception, SystemExit) as error:
+            text = " ".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
+            has_remedy = isinstance(error, ImportError) and "packages=" in text
+            is_refusal = has_remedy or isinstance(error, noria.CannotTravel)
+            return {"error": text, "messages": [text] if is_refusal else []}
+        self._warnings += [
+            str(each.message) for each in caught if each.category.__module__.startswith("noria")
+        ]
+        return {"results": results, "messages": self._warnings}
+
+    def _executor(self, way, options, stack):
         packages = ("dask",) if way == "dask" and self._tier == "sandbox" else ()
         make = noria.NativeExecutor.local if self._tier == "native" else noria.LocalExecutor
-        with ExitStack() as stack:
-            if options:
-                executor = stack.enter_context(make(1, packages=packages, **options))
-            elif packages in self._shared:
-                executor = self._shared[packages]
-            else:
-                executor = self._shared[packages] = make(1, packages=packages)
-            return _call(executor, way, function, items)
+        if options:
+            return stack.enter_context(make(1, packages=packages, **options))
+        if packages not in self._shared:
+            self._shared[packages] = make(1, packages=packages)
+        return self._shared[packages]
 
 
-def _call(executor, way, function, items):
+def _call(executor, way, function, items, meanwhile):
     if way == "submit":
-        return [executor.submit(function, item).result(WAIT_SECONDS) for item in items]
-    if way == "map":
-        return list(executor.map(function, items, timeout=WAIT_SECONDS))
-    if way == "chunksize":
-        return list(executor.map(function, items, timeout=WAIT_SECONDS, chunksize=2))
+        futures = [executor.submit(function, item) for item in items]
+        meanwhile()
+        return [future.result(WAIT_SECONDS) for future in futures]
+    if way in ("map", "chunksize"):
+        options = {"chunksize": 2} if way == "chunksize" else {}
+        results = executor.map(function, items, timeout=WAIT_SECONDS, **options)
+        meanwhile()
+        return list(results)
     if way == "joblib":
         import joblib
 

@@ -4,9 +4,28 @@ import re
 
 from tests.calls.cases import Case
 
-REFUSALS: dict[str, dict[str, str]] = {
-    "native": {},
-    "sandbox": {},
+VALUE_IN_READER = "new_global|thread_local|environment_late|environment_computed|argv_late"
+VALUE_IN_HELPER = "defaultdict|registry|method|dispatch|argv_early|argparse_late"
+"""Holders whose value is a constant in a function, so that an edit changes that function's code."""
+NO_COPY = "(connection/|generator/(?!assignment))"
+EVERYWHERE = {
+    "/environment_(late|computed)/(assignment|between_calls)/": "only env= sends variables",
+}
+REFUSALS = {
+    "native": EVERYWHERE
+    | {
+        f"^script/{NO_COPY}": "Python cannot copy a running generator or an open connection",
+        f"/{NO_COPY}(mutation|between_calls|patch|edited)/": "so their module is imported again",
+    },
+    "sandbox": EVERYWHERE
+    | {
+        f"/{NO_COPY}": "Python cannot copy a running generator or an open connection",
+        "/with_lock/": "a lock has no encoding",
+        "/pydantic/": "no runtime has its compiled core",
+        "/computed_name/": "only the globals that code names are sent",
+        f"/({VALUE_IN_READER}|{VALUE_IN_HELPER})/edited/": "the loaded code's source is gone",
+        f"/({VALUE_IN_READER})/reload/(direct|from|star)/": "so is that of a function from before a reload",
+    },
 }
 """For each tier, patterns for the names of cases, each with its reason."""
 
