@@ -64,7 +64,6 @@ class RuntimeChoice:
             packed = bundle(names, self._guest)
             self.bundle, self._guest = packed.data, packed.guest
             self._own = packed.own
-            self.options = replace(self.options, first=(MOUNT, (self.bundle,)))
             if packed.guest.is_science:
                 self.name = self.select(f"package {', '.join(names)}", SCIENCE.runtime)
 
@@ -99,4 +98,5 @@ class RuntimeChoice:
         # A package that is not loaded has no state, so the call can import it.
         if loaded := self._own and frozenset(name for name in self._own if name in sys.modules):
             guest = replace(guest, packages=guest.packages - loaded, own=loaded)
-        return capture(function, guest, self.options, caller)
+        first = (MOUNT, (self.bundle,)) if self.bundle else None
+        return capture(function, guest, first=first, options=self.options, caller=caller)

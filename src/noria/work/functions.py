@@ -78,6 +78,7 @@ FUTILE_WALKS_MAX: Final = 8
 NO_CODE: Final = SentCode(0, {}, ())
 
 Arguments = tuple[Sequence[object], Mapping[str, object]]
+FirstCall = tuple[Callable[..., Any], tuple[object, ...]]
 T = TypeVar("T")
 
 
@@ -329,6 +330,8 @@ class CapturedFunction:
 def capture(
     function: Callable[..., Any],
     guest: GuestModules = STANDARD,
+    *,
+    first: FirstCall | None = None,
     options: Options = NO_OPTIONS,
     caller: Callable[..., Any] | None = None,
 ) -> CapturedFunction:
@@ -345,8 +348,10 @@ def capture(
     guest
         The modules that the runtime provides. If they do not suffice, the function is captured for the
         scientific runtime: see `CapturedFunction.runtime`.
+    first
+        A function and its arguments, which the sandbox calls before it builds anything else.
     options
-        The packages, environment and initializer of the executor.
+        The environment and initializer of the executor.
     caller
         A function that the unit calls instead, with `function` before its other arguments.
 
@@ -372,8 +377,8 @@ def capture(
     def on_either_runtime(guest: GuestModules) -> CapturedFunction:
         if not guest.is_science:
             with _suppress_refusal():
-                return _capture(function, name, options, guest)
-        return _capture(function, name, options, guest.with_science())
+                return _capture(function, name, first, options, guest)
+        return _capture(function, name, first, options, guest.with_science())
 
     return _or_afresh(
         guest, partial(on_either_runtime, guest), lambda: on_either_runtime(guest.importing_own())
@@ -403,7 +408,7 @@ def _passes_positions(graph: FunctionCapture) -> bool:
 
 
 def _capture(
-    function: Callable[..., Any], name: str, options: Options, guest: GuestModules
+    function: Callable[..., Any], name: str, first: FirstCall | None, options: Options, guest: GuestModules
 ) -> CapturedFunction:
     def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
         graph = FunctionCapture(guest, hints, options)
@@ -411,7 +416,7 @@ def _capture(
             graph.steps += patch_steps()
         if options.setup.env:
             graph.add_call("env", "", GUEST(state_guest.set_environment), options.setup.env)
-        if (first := options.first) is not None:
+        if first is not None:
             graph.visit(first[0], "")
             graph.drain()
             graph.add_call("the packages", "", first[0], *first[1])
@@ -432,7 +437,7 @@ def _capture(
     warn_of_data(name, graph, graph, entry)
     part = archive.pack_function(tuple(graph.steps), entry)
     graph.buffers.written.clear()
-    return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, name, options))
+    return CapturedFunction(name, part, graph, graph.guest, partial(_capture, function, name, first, options))
 
 
 @contextmanager

@@ -7,6 +7,7 @@ import pytest
 
 from noria import CannotTravel, LocalExecutor, SandboxWarning
 from noria.work.capture.scripts import read_script
+from noria.work.capture.state.survey import Options
 from noria.work.functions import capture
 from noria.work.results.misses import Unsent
 
@@ -48,6 +49,16 @@ def test_a_warning_names_what_stayed_behind(text, pattern, sandbox, load, monkey
         sandbox.submit(study.call).result()
     with warnings.catch_warnings(action="ignore"):
         assert b"secret value" not in capture(study.call).part
+
+
+@pytest.mark.parametrize("draw", ["np.random.normal()", "normal()"])
+def test_numpys_seed_warns_unless_the_executor_has_one(draw, load, science):
+    study = load(
+        f"import numpy as np\nfrom numpy.random import normal\nnp.random.seed(None)\ncall = lambda: {draw}"
+    )
+    capture(study.call, options=Options(is_seeded=True))
+    with pytest.warns(SandboxWarning, match="np.random.seed"):
+        capture(study.call)
 
 
 def test_a_variable_is_judged_as_it_was_at_submit(sandbox, load, monkeypatch):

@@ -77,6 +77,12 @@ def test_a_running_function_counts_up_to_its_current_line(load):
     assert load(text).main() == ([], ["some_library.option_context"])
 
 
+def test_a_mock_counts_inside_its_block(load):
+    text = "from unittest.mock import patch\nwith patch.object(lib, 'table', 1):\n    inside = ask()\n"
+    module = load(text + "after = ask()")
+    assert (module.inside, module.after) == (["some_library.table"], [])
+
+
 def test_a_reload_is_read_again(load, tmp_path):
     module = load("found = ask()")
     (tmp_path / "some_user.py").write_text(START + "lib.set_option(1)\nfound = ask()")

@@ -310,12 +310,13 @@ def shows_itself() -> tuple[object, ...]:
     return sys.version_info[:2], sys.path, sorted(os.environ), sys.argv, str(Path.cwd()), int(time.time())
 
 
-def test_the_world_looks_the_same_everywhere(runtime: Runtime) -> None:
+def test_the_world_looks_the_same_everywhere(runtime: Runtime, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.argv", ["/home/me/run.py"])
     assert result(runtime, shows_itself) == (
         (3, 15),
         [],
         ["HOME", "LANG", "PYTHONHASHSEED", "TZ"],
-        [""],
+        ["run.py"],
         "/",
         1_767_225_600,
     )

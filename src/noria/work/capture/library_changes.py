@@ -35,7 +35,7 @@ MUTATORS: Final = r"update|append|insert|extend|add|pop|remove|clear|setdefault"
 CONTEXTS: Final = r"\w*context|printoptions|errstate|set|set_\w+"
 """The functions that change their library inside a ``with`` block."""
 CANDIDATE: Final = re.compile(
-    rf"\b(?:({SETTERS})\(|(\w+)(?:\.\w+)*\.(?:{SETTERS}|{MUTATORS}|{CONTEXTS})\()|\b(\w*context|printoptions)\("
+    rf"\b(?:({SETTERS})\(|(\w+)(?:\.\w+)*\.(?:{SETTERS}|{MUTATORS}|{CONTEXTS}|object)\()|\b(\w*context|printoptions)\("
     r"|(?:^|[:;])[ \t]*(?:del )?(\w+)[.\[][^=\n]*=(?!=)",
     re.MULTILINE,
 )
@@ -315,6 +315,11 @@ def _targets(node: ast.AST) -> Iterator[tuple[ast.expr, str, int]]:
             yield ast.copy_location(ast.Attribute(owner, name), owner), ASSIGNMENT, 0
         case ast.Expr(ast.Call(callee)) if _is_named(callee, f"{SETTERS}|{MUTATORS}"):
             yield callee, CALL, 0
+        case ast.With(
+            [ast.withitem(ast.Call(ast.Attribute(_, "object"), [owner, ast.Constant(str(name)), *_]))]
+        ):
+            # `unittest.mock.patch.object`.
+            yield ast.copy_location(ast.Attribute(owner, name), owner), ASSIGNMENT, node.end_lineno or 0
         case ast.With(items):
             calls = (item.context_expr for item in items if isinstance(item.context_expr, ast.Call))
             yield from (

@@ -89,7 +89,7 @@ def _signs(node: ast.AST, parent: ast.AST) -> Iterator[Sign]:
     match node:
         case ast.Attribute(ast.Name(owner), "argv" | "orig_argv", ast.Load()) if owner.endswith("sys"):
             yield Sign.ARGUMENTS
-        case ast.alias("argv"):
+        case ast.alias("argv") | ast.Call(ast.Name("getattr"), [ast.Name("sys"), ast.Constant("argv"), *_]):
             yield Sign.ARGUMENTS
         case ast.alias(name, str()) if name in ENVIRONMENT:
             yield Sign.ANY_VARIABLE

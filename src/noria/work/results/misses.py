@@ -92,7 +92,7 @@ class Unsent:
         if kind == "variable" and name in self.variables:
             remedy = f'pass env={{"{name}": ...}} to the executor, or pass the value as an argument'
             return f"a call read the environment variable {name}, which stays in this process: {remedy}"
-        if kind == "variables" and not self.has_env:
+        if kind == "variables" and self.variables and not self.has_env:
             return "a call listed the environment, which has none of this process's variables: see env="
         if kind == "arguments":
             return "a call parsed sys.argv, which stays in this process: pass the arguments as a list"

@@ -91,7 +91,7 @@ def _is_sent(survey: Survey, change: Change) -> bool:
 def _leaves_attribute(survey: Survey, change: Change) -> bool:
     """Send an attribute that the script assigns, if that may matter. Return whether it stays behind."""
     name = change.path[-1]
-    if _is_sent(survey, change) and not has_run(change):
+    if (change.statement.end or _is_sent(survey, change)) and not has_run(change):
         return False
     value: object = reduce(lambda owner, part: attribute_of(owner, part, ABSENT), change.path, change.module)
     is_own = _is_own(survey, value)
@@ -166,7 +166,8 @@ def _draws(survey: Survey, generator: ModuleType) -> bool:
         if module is generator and not OWN_GENERATORS.fullmatch(name):
             return True
     methods = (one.names.get(name) for one in survey.sources if one.is_users for name in one.uses.names)
-    return any(attribute_of(method, "__self__") is generator.random.__self__ for method in methods)
+    shared = attribute_of(generator.random, "__self__", ABSENT)
+    return any(attribute_of(method, "__self__") is shared for method in methods)
 
 
 def _has_plain_locale() -> bool:

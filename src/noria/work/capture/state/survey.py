@@ -31,13 +31,10 @@ class Options:
 
     Attributes
     ----------
-    first
-        A function and its arguments, which the sandbox calls before it builds anything else.
     is_seeded
         Whether the executor has a seed.
     """
 
-    first: tuple[Callable[..., Any], tuple[object, ...]] | None = None
     setup: CallSetup = NO_SETUP
     is_seeded: bool = False
 
