@@ -20,6 +20,7 @@ REFUSALS = {
     "sandbox": EVERYWHERE
     | {
         f"/{NO_COPY}": "Python cannot copy a running generator or an open connection",
+        "/after_submit/argument/.*/(map|chunksize)": "a map copies each item when its turn comes",
         "/with_lock/": "a lock has no encoding",
         "/pydantic/": "no runtime has its compiled core",
         "/computed_name/": "only the globals that code names are sent",

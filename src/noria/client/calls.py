@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -24,6 +25,7 @@ from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.patch_code import packed_modules
 from noria.work.receipts import Status
+from noria.work.results.notices import SandboxWarning
 from noria.work.results.positions import positions_finisher
 from noria.work.runtimes import SCIENCE
 from noria.work.streams import KeyWriter, may_draw
@@ -92,6 +94,8 @@ class PreparedFunction:
         self._generators = self._states_of(objects)
         self._writers: dict[bytes, KeyWriter] = {}
         self._map_key, self._checked = b"", 0
+        self._items: tuple[list[object], bytes] | None = None
+        """The code in a map's first items, and a hash of the state that it read then."""
 
     @property
     def objects(self) -> list[object]:
@@ -118,6 +122,7 @@ class PreparedFunction:
         captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
         call = _briefly(captured.call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
+        self._check_items(call)
         if not self._needs_keys(call):
             return call
         return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)
@@ -128,6 +133,7 @@ class PreparedFunction:
         `first` is the position of the first call in its map.
         """
         call = self._group(calls, fuel)
+        self._check_items(call)
         if not self._needs_keys(call):
             return call
         keys = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
@@ -162,6 +168,29 @@ class PreparedFunction:
         if self._map_key:
             return self._streams.key(self._map_key + what, index)
         return self._streams.next_key(what)
+
+    def _check_items(self, call: Call) -> None:
+        """Warn if the state that only the code of a map's items reads has changed since the first item."""
+        if not self._map_key or not any(call.code.arguments):
+            return
+        if self._items is None:
+            code = [one for sent in call.code.arguments for one in sent.values()]
+            self._items = code, self._state_of(code)
+        elif (code := self._items[0]) and self._state_of(code) != self._items[1]:
+            self._items = [], b""
+            names = ", ".join(sorted({str(getattr(one, "__qualname__", "")) for one in code})[:4])
+            warnings.warn(
+                f"a variable that the items of a map of {self.name} use has changed while the map ran, and "
+                f"later calls see the new value: change it afterwards, or use submit [used by {names}]",
+                SandboxWarning,
+                stacklevel=1,
+            )
+
+    def _state_of(self, code: list[object]) -> bytes:
+        with suppress(UnencodableValue, ArchiveTooLarge):
+            call = self._captured.call(code)
+            return blake3(b"".join(call.pieces[call.shared :]))
+        return b""
 
     @property
     def _is_on_science(self) -> bool:

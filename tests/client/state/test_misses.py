@@ -97,6 +97,15 @@ def test_a_failed_lookup_is_a_refusal_only_if_the_script_has_the_name(lookup, sa
         sandbox.submit(study.call, "ABSENT").result()
 
 
+def test_a_map_warns_if_the_state_of_its_items_changes(sandbox, load):
+    study = load("RATE = 1\nclass Item:\n def rate(self): return RATE\ndef call(item): return item.rate()")
+    assert list(sandbox.map(study.call, [study.Item(), study.Item()])) == [1, 1]
+    results = sandbox.map(study.call, [study.Item() for _ in range(3)], buffersize=1)
+    study.RATE = 5
+    with pytest.warns(SandboxWarning, match="while the map ran.*Item"):
+        assert list(results) == [1, 5, 5]
+
+
 def test_state_that_is_new_in_each_walk_is_refused(load):
     study = load("""
         import threading

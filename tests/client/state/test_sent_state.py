@@ -146,6 +146,13 @@ PLAIN = {
         models = weakref.WeakValueDictionary(a=owner)
         def call(): return models["a"].rate
         """,
+    "a module's own __getattr__": """
+        import sys
+        def __getattr__(name):
+            if name == "lazy": return 5
+            raise AttributeError(name)
+        def call(): return sys.modules[__name__].lazy
+        """,
     "a module from its parts": """
         import importlib, zoo.models
         zoo.models.RATE = 5

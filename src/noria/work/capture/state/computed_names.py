@@ -13,7 +13,7 @@ from functools import partial
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.work.capture.functions import bind
+from noria.work.capture.functions import bind, is_users
 from noria.work.capture.origins import CannotTravel, Origin, origin_of, science_packages
 from noria.work.capture.source_state import Sign
 from noria.work.capture.state.survey import Survey, attempt, is_new
@@ -47,6 +47,15 @@ def send_computed_names(survey: Survey) -> None:
         for name in _suggested(names, texts):
             if (home, name) not in graph.bound and is_new(graph, "global", home, name):
                 _send(survey, f"{home}.{name}", partial(_bind, survey, names, home, name))
+
+
+def send_lazy_attributes(survey: Survey) -> None:
+    """Send the ``__getattr__`` of the user's modules that are used as values."""
+    graph = survey.graph
+    for module, _ in list(graph.module_values):
+        home, names = module.__name__, vars(module)
+        if "__getattr__" in names and is_users(home, graph) and is_new(graph, "lazy", home):
+            attempt(graph, partial(bind, graph, names, home, "__getattr__", LABEL), BYTES_MAX)
 
 
 def _bind(survey: Survey, names: dict[str, Any], home: str, name: str) -> None:

@@ -10,7 +10,12 @@ from noria.work import state_guest
 from noria.work.capture.functions import bind
 from noria.work.capture.source_state import ENVIRONMENT, Sign
 from noria.work.capture.state.caches import send_caches
-from noria.work.capture.state.computed_names import LABEL, computed_lookups, send_computed_names
+from noria.work.capture.state.computed_names import (
+    LABEL,
+    computed_lookups,
+    send_computed_names,
+    send_lazy_attributes,
+)
 from noria.work.capture.state.library_state import send_library_state
 from noria.work.capture.state.own_packages import loaded_modules, locate_modules
 from noria.work.capture.state.settings import send_arguments, send_loggers
@@ -41,6 +46,8 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         survey = Survey(graph, data)
         if graph.guest.own and _searches_packages(survey):
             _send_whole_packages(graph)
+        if graph.module_values:
+            send_lazy_attributes(survey)
         if survey.signs:
             send_computed_names(survey)
         if graph.caches:
