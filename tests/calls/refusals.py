@@ -8,6 +8,7 @@ VALUE_IN_READER = "new_global|thread_local|environment_late|environment_computed
 VALUE_IN_HELPER = "defaultdict|registry|method|dispatch|argv_early|argparse_late"
 """Holders whose value is a constant in a function, so that an edit changes that function's code."""
 NO_COPY = "(connection/|generator/(?!assignment))"
+CHANGED = "(mutation|between_calls|patch|edited)"
 EVERYWHERE = {
     "/environment_(late|computed)/(assignment|between_calls)/": "only env= sends variables",
 }
@@ -15,7 +16,8 @@ REFUSALS = {
     "native": EVERYWHERE
     | {
         f"^script/{NO_COPY}": "Python cannot copy a running generator or an open connection",
-        f"/{NO_COPY}(mutation|between_calls|patch|edited)/": "so their module is imported again",
+        f"/{NO_COPY}{CHANGED}/": "so their module is imported again, and lacks the change",
+        f"(^script/thread_local|/thread_local/{CHANGED})/.*/joblib": "joblib submits from another thread",
     },
     "sandbox": EVERYWHERE
     | {
