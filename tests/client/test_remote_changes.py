@@ -147,8 +147,11 @@ def figure() -> Any:
 @pytest.mark.science
 @pytest.mark.long
 def test_libraries_fill_caches_but_do_not_change(science: Any, executor: LocalExecutor) -> None:
+    import pandas as pd
+
     grouped, results, drawn = (executor.submit(make).result() for make in (groups, regression, figure))
-    assert grouped.mean().equals(groups().mean())
+    # The last digit of a power depends on this machine's processor.
+    pd.testing.assert_frame_equal(grouped.mean(), groups().mean(), rtol=1e-14)
     assert "R-squared" in str(results.summary())
     assert results.predict([[1, 0]]) == pytest.approx([results.params["x"]])
     assert len(executor.submit(series_model).result().forecast(2)) == 2
@@ -208,7 +211,7 @@ class Counting:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_native", [False])
+@pytest.mark.parametrize("is_native", [False, True])
 def test_a_change_to_a_module_or_a_class_gives_a_warning(executor: LocalExecutor, is_native: bool) -> None:
     (require_jail if is_native else python_runtime)()
     with NativeExecutor.local(1, memory="512 MiB") if is_native else nullcontext(executor) as chosen:

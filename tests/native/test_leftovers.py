@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from noria import CannotTravel, FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
+from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
 from noria.client.maps.chunks import ChunkSizer
 from noria.native.client.functions import NativeFunction
 from noria.native.client.future import NativeFuture
@@ -127,10 +127,9 @@ def test_a_module_has_its_current_objects_and_class_variables(executor, tmp_path
     module.Settings.rate, module.settings.depth, module.rounding = 2, 3, round
     *state, drawn = executor.submit(lambda: module.read()).result()
     assert state == [2, {"depth": 3}, 2]
-    assert drawn != module.generator.random()
+    assert drawn == module.generator.random()
     module.rounding = eval("lambda x: x", {"__name__": "__main__"})
-    with pytest.raises(CannotTravel, match=r"own_settings\.rounding"):
-        executor.submit(lambda: module.read()).result()
+    assert executor.submit(lambda: module.read()).result()[2] == 1.5
 
 
 def test_the_environment_stays_on_this_machine(monkeypatch):
@@ -139,12 +138,12 @@ def test_the_environment_stays_on_this_machine(monkeypatch):
     assert environ["TOKEN"].encode() not in b"".join(pieces)
 
 
-def test_a_variable_or_a_file_that_a_call_would_miss_gives_a_warning(monkeypatch):
+def test_a_variable_or_a_file_that_a_call_would_miss_gives_a_warning(executor, monkeypatch):
     monkeypatch.setenv("RATE", "2")
     with pytest.warns(SandboxWarning, match=r"\$RATE"):
-        NativeFunction(lambda: os.getenv("RATE", "1"))
+        NativeFunction(lambda: os.getenv("RATE", "1")).call(())
     with pytest.warns(FileNotSent, match=r"jails\.py"):
-        NativeFunction(lambda: Path(__file__).with_name("jails.py").exists())
+        executor.submit(lambda: Path(__file__).with_name("jails.py").exists()).result()
 
 
 def test_only_true_trusts_results():

@@ -1,6 +1,7 @@
 """The client's list of packages, and the miner's installer. Every wheel is made here."""
 
 import importlib
+import io
 import os
 import re
 import socket
@@ -23,6 +24,7 @@ from noria.native.client import installed
 from noria.native.client.functions import NativeFunction
 from noria.native.client.requirements import Origin
 from noria.native.client.requirements import Packages as Option
+from noria.native.kit.references import PACKAGE, split
 from noria.native.machine import Machine, MachineSettings
 from noria.native.outputs import split_output
 from noria.native.packages import Packages
@@ -125,11 +127,12 @@ def test_a_package_from_a_url_is_never_named(install):
     install("tiny_top", "1", url="{}")
     call = NativeFunction(version).call(())
     assert call.packages == ()
-    assert b"VERSION = '1'" in call.pieces[1]
+    [package] = split(b"".join(call.pieces[1:]))[PACKAGE]
+    assert zipfile.ZipFile(io.BytesIO(package)).read("tiny_top.py") == b"VERSION = '1'"
     install("tiny_public", "1", ["tiny_compiled"])
     install("tiny_compiled", "1", url="{}", files={"tiny_compiled.so": ""})
     with pytest.raises(CannotTravel, match=r"tiny_compiled.*compiled"):
-        NativeFunction(len, ["tiny_public"])
+        NativeFunction(len, ["tiny_public"]).call(())
 
 
 @pytest.mark.long

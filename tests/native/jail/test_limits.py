@@ -19,7 +19,7 @@ WAIT = "\nimport time; time.sleep(100)"
 def assert_ends(bench, source, status, reason, **limits):
     ended = bench.run(source + WAIT, is_python=True, **limits)
     assert (ended.status, ended.output.decode()) == (status, reason), ended.log
-    assert [path.name for path in (bench.folder / "jails").iterdir()] == ["files"]
+    assert {path.name for path in (bench.folder / "jails").iterdir()} <= {"files", "programs"}
     assert bench.stdout("echo alive") == "alive\n"
 
 

@@ -154,7 +154,9 @@ class Lookups:
         if may_use_files(found.names):
             sought.add_call(*call, found.functions)
         # The capture moves a path inside a named package to the files that travel with it.
-        own = GuestModules(own=frozenset(() if self._is_native else self.packages))
+        # A jail reports itself which files of the user's packages a call has missed.
+        used = (str(function.__module__).partition(".")[0] for function in found.functions)
+        own = GuestModules(own=frozenset(used if self._is_native else self.packages))
         sought.patterns = [path for path in sought.patterns if mounted(path, own) is path]
         if sought.size > NODES_MAX:
             self._large[kind] = sought

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 import weakref
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import suppress
 from dataclasses import replace
@@ -45,18 +45,21 @@ from noria.client.wallet import Wallet
 from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, WorkUnit
-from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
+from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, check_env, pack_header
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
+from noria.native.client.image.build import Builder
+from noria.native.client.image.origins import Origins
 from noria.native.client.limits import limits_of, refuse_options
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
-from noria.native.client.requirements import Packages, Requirements
+from noria.native.client.requirements import Requirements
 from noria.native.client.thread import NativeJobThread
 from noria.native.kit.calls import call_apart, call_seeded
 from noria.native.kit.chunks import call_some
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
+from noria.work.call_setup import CallSetup, call_setup
 from noria.work.functions import Arguments
 from noria.work.runtimes.memory import total_memory_bytes
 
@@ -100,6 +103,13 @@ class NativeExecutor(futures.Executor):
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     output
         The folder for the files that calls write. Without it they are discarded.
+    fresh
+        Your modules and packages that calls import from their files, like libraries. Of all others, calls get
+        a copy as they are at `submit`.
+    initializer, initargs
+        A function and its arguments, which each of a miner's processes calls before its first call.
+    env
+        Environment variables for calls and commands. They get none of this process's.
 
     Raises
     ------
@@ -130,12 +140,16 @@ class NativeExecutor(futures.Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         trust_results: bool = False,
+        fresh: Iterable[str] = (),
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        env: Mapping[str, str] | None = None,
         **refused: object,
     ) -> None:
         refuse_options(refused)
-        self._configure(
-            limits_of(cores_per_call, memory, time_limit), packages, seed, files, output, trust_results
-        )
+        limits = limits_of(cores_per_call, memory, time_limit)
+        setup = call_setup(env, initializer, initargs)
+        self._configure(limits, Origins(packages, fresh), setup, seed, files, output, trust_results)
         options = JobOptions(
             node=node,
             replicas=1 if replicas is None else replicas,
@@ -173,6 +187,10 @@ class NativeExecutor(futures.Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         trust_results: bool = False,
+        fresh: Iterable[str] = (),
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        env: Mapping[str, str] | None = None,
         **refused: object,
     ) -> Self:
         """Return an executor that uses this machine's jail and this process's packages, and has no ``job``.
@@ -195,7 +213,8 @@ class NativeExecutor(futures.Executor):
             limits = limits_of(cores_per_call, min(limits.memory_bytes, total_memory_bytes()), time_limit)
         workers = min(calls_at_once(limits), max_workers or calls_at_once(limits))
         self = cls.__new__(cls)
-        self._configure(limits, packages, seed, files, output, trust_results)
+        setup = call_setup(env, initializer, initargs)
+        self._configure(limits, Origins(packages, fresh), setup, seed, files, output, trust_results)
         job = LocalJob(limits, workers)
         self._open(job, JobLifetime(job, self._files, console_for(progress), local_summary), workers)
         return self
@@ -203,7 +222,8 @@ class NativeExecutor(futures.Executor):
     def _configure(
         self,
         limits: Call,
-        packages: Iterable[str],
+        origins: Origins,
+        setup: CallSetup,
         seed: int | None,
         files: Iterable[AnyPath] | None,
         output: AnyPath | None,
@@ -212,8 +232,10 @@ class NativeExecutor(futures.Executor):
         if type(trusts) is not bool:
             raise TypeError(f"trust_results must be True or False, not {trusts!r:.40}")
         self._trusts = trusts
-        self._packages = Packages(packages)
-        self._limits, self._streams = limits, RandomStreams(seed)
+        check_env(setup.env)
+        self._limits = msgspec.structs.replace(limits, env=setup.env)
+        self._streams = RandomStreams(seed)
+        self._builder = Builder(origins, setup, is_seeded=self._streams.is_seeded)
         self._files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
         self._requirements: dict[Hashable, Requirements] = {}
         # The header takes one part.
@@ -277,7 +299,7 @@ class NativeExecutor(futures.Executor):
             raise ValueError("the command is empty")
         call = self._header(command=command, is_resumable=nonce is not None)
         call = call if nonce is None else msgspec.structs.replace(call, nonce=nonce)
-        future = NativeFuture(command[0], bytes, call, files, self._files.output)
+        future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, self._files.output)
         return self._track(self._queue(future, call, (), files, command[0], label or " ".join(command)[:200]))
 
     def map(
@@ -380,7 +402,7 @@ class NativeExecutor(futures.Executor):
     # ------------------------------------------------------------ units
 
     def _prepare(self, fn: Callable[..., Any]) -> NativeFunction:
-        return NativeFunction(fn, self._packages, trusts=self._trusts, streams=self._streams)
+        return NativeFunction(fn, self._builder, trusts=self._trusts, streams=self._streams)
 
     def _seeded(self, fn: Callable[..., T]) -> Callable[..., T]:
         if not self._streams.is_seeded:

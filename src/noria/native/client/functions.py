@@ -2,30 +2,40 @@
 
 from __future__ import annotations
 
-import pickle
+import marshal
 import sys
 import sysconfig
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Protocol
 
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
-from noria.native.calls import HEADER_BYTES_MAX
-from noria.native.client.imports import Needs, needs_of, warn_of_gaps
+from noria.native.client import reports
+from noria.native.client.image.build import Builder, Image
+from noria.native.client.image.misses import check_lookups, check_misses
+from noria.native.client.image.origins import Origins
+from noria.native.client.image.sink import pieces_of, section
 from noria.native.client.kit import packed_kit
-from noria.native.client.pickling import Parcel
-from noria.native.client.requirements import Packages, Requirements
+from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
+from noria.native.client.pickling import Parcel, too_large
+from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.kit.calls import call_apart, call_seeded
-from noria.work.capture.archive import ArchiveTooLarge
+from noria.native.kit.references import ARGUMENTS, FACTS, FUNCTION, INITIALIZER, SETTINGS, Facts
 from noria.work.capture.origins import CannotTravel
-from noria.work.guest.container import MAX_ARCHIVE_BYTES
 from noria.work.guest.encoder import SCALARS
+from noria.work.results.decode import has_raised
 
 PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py_GIL_DISABLED') else ''}"
-PAYLOAD_BYTES_MAX: Final = MAX_ARCHIVE_BYTES - HEADER_BYTES_MAX - 4
+
+
+class Decode(Protocol):
+    """Returns the value in a unit's stdout, or raises its exception. The log has the call's misses."""
+
+    def __call__(self, stdout: bytes, log: bytes = b"", /) -> Any:  # noqa: D102
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,9 +45,9 @@ class NativeCall:
     python: str
     requirements: Requirements
     pieces: tuple[bytes, ...]
-    """The payload: the kit, the user's modules, the function and the arguments. Calls share three."""
-    decode: Callable[[bytes], Any]
-    """Returns the value in a unit's stdout, or raises its exception. It holds none of the pieces."""
+    """The payload. Calls share the first pieces, and the last one has the small parts of the arguments."""
+    decode: Decode
+    """It holds none of the pieces."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -45,22 +55,15 @@ class NativeCall:
         return self.requirements.packages
 
 
-class _Packed(NamedTuple):
-    parcel: Parcel
-    imports: frozenset[str]
-    needs: Needs
-    sources: bytes
-
-
 class NativeFunction:
-    """A function that is pickled once for many calls.
+    """A function that is pickled once for many calls. They see the user's modules as the first one does.
 
     Parameters
     ----------
     fn
         The function to run in a jail.
     packages
-        Further packages: the names of installed or own ones, or ``name==version``.
+        The executor's builder, or further packages: the names of installed or own ones, or ``name==version``.
     trusts
         Whether to unpickle returned objects on arrival.
     streams
@@ -77,7 +80,7 @@ class NativeFunction:
     def __init__(
         self,
         fn: Callable[..., Any],
-        packages: Packages | Sequence[str] = (),
+        packages: Builder | Sequence[str] = (),
         *,
         trusts: bool = False,
         streams: RandomStreams | None = None,
@@ -86,22 +89,22 @@ class NativeFunction:
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
         self.name = name_of(fn)
         self.kind = kind_of(fn)
-        self._fn, self._trusts, self._streams = fn, trusts, streams
-        self._packages = packages if isinstance(packages, Packages) else Packages(packages)
-        modules = self._packages.modules
-        self._found: dict[tuple[frozenset[str], frozenset[str]], tuple[Needs, bytes]] = {}
-        self._function = self._pack(fn, self.name, frozenset(f"{name}.*" for name in modules))
-        self._generators = generator_states(self._function.parcel.variables)
+        self._fn = fn
+        self._trusts = trusts
+        self._streams = streams
+        self._builder = packages if isinstance(packages, Builder) else Builder(Origins(packages))
+        self._function = Parcel(fn, self.name, self._builder.origins)
+        self._shared: _Shared | None = None
 
     @property
     def objects(self) -> list[object]:
         """The objects that are sent with the function."""
-        return [
-            value for _, value in self._function.parcel.memo.copy().values() if type(value) not in SCALARS
-        ]
+        memos = self._function.memo.copy(), self._frozen().image.top.memo.copy()
+        return [value for memo in memos for _, value in memo.values() if type(value) not in SCALARS]
 
     def freeze(self) -> None:
-        """Do nothing: the function and its data are copied already."""
+        """Copy the user's modules now, for calls that start later."""
+        self._frozen()
 
     def call(self, positional: Sequence[object], named: Mapping[str, object] | None = None) -> NativeCall:
         """Encode one call."""
@@ -111,48 +114,87 @@ class NativeFunction:
         """Encode calls of a map. With `chunksize` 1, the unit returns no list."""
         return self._unit(calls, {}, is_chunk=chunksize > 1)
 
+    def _frozen(self, *arguments: Parcel) -> _Shared:
+        if self._shared is None:
+            self._shared = self._share(self._builder.build([self._function, *arguments]))
+        return self._shared
+
+    def _share(self, image: Image) -> _Shared:
+        values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
+        parcels = {kind: parcel for kind, parcel in values.items() if parcel is not None}
+        rest = [chunk for kind, parcel in parcels.items() for chunk in parcel.sink.section(kind)]
+        pieces = packed_kit(), *image.pieces, *filter(None, pieces_of(rest))
+        numbers = {kind: _numbers(parcel, image) for kind, parcel in parcels.items()}
+        generators = set[bytes]()
+        if self._streams is not None:
+            generators = generator_states([*image.reach.values, *_bound_values(self._fn)])
+        decode = partial(
+            _decode,
+            self._builder,
+            self.name,
+            image.data.left,
+            code=image.reach.code,
+            imports=tuple(sorted(image.reach.imports)),
+            sourced=image.sourced,
+            trusts=self._trusts,
+            setup=self._builder.setup,
+        )
+        return _Shared(image, pieces, numbers, generators, decode)
+
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
-        function, value, what = self._function, (calls, named, is_chunk), f"an argument of {self.name}"
-        arguments = self._pack(value, what, function.imports, function)
-        while not function.parcel.copied.isdisjoint(arguments.needs.sources):
-            function = self._pack(self._fn, self.name, arguments.imports)
-            arguments = self._pack(value, what, function.imports, function)
+        arguments = Parcel((calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins)
+        is_first = self._shared is None
+        shared = self._frozen(arguments)
+        if not is_first and not shared.image.holds(arguments):
+            shared = self._share(self._builder.extend(shared.image, arguments))
+        image = shared.image
         if self._streams is not None:
             for call in calls[:2]:
-                states = self._generators | generator_states((*call, *named.values()))
+                states = shared.generators | generator_states((*call, *named.values()))
                 self._streams.check_generators(self.name, states)
-        needed = arguments.needs.requirements
-        seeded = b"torch" if needed.installs("torch") and self._streams and self._streams.is_seeded else b""
-        pieces = packed_kit(), arguments.sources, function.parcel.data, arguments.parcel.data + seeded
+        is_seeded = self._streams is not None and self._streams.is_seeded
+        seeded = "torch" if is_seeded and image.needs.requirements.installs("torch") else ""
+        numbers = shared.numbers | {ARGUMENTS: _numbers(arguments, image)}
+        facts = Facts(image.argv, numbers, seeded)
+        own = [*section(FACTS, marshal.dumps(tuple(facts), 2)), *arguments.sink.section(ARGUMENTS)]
+        pieces = *shared.pieces, b"".join(own)
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
-            raise ArchiveTooLarge(
-                f"{self.name} and its arguments have {size:,} bytes, and a call has at most "
-                f"{PAYLOAD_BYTES_MAX:,}: pass large data as a Path, or split the work"
-            )
-        code = [*function.parcel.code.values(), *arguments.parcel.code.values()]
-        imports, sourced = tuple(sorted(arguments.imports)), tuple(arguments.needs.sources)
-        decode = partial(decode_output, code=code, imports=imports, sourced=sourced, trusts=self._trusts)
-        return NativeCall(PYTHON, needed, pieces, decode)
+            raise too_large(f"{self.name} with its arguments", size)
+        return NativeCall(PYTHON, image.needs.requirements, pieces, shared.decode)
 
-    def _pack(
-        self, value: object, what: str, imports: frozenset[str], base: _Packed | None = None
-    ) -> _Packed:
-        """Pickle a value until nothing travels both by value and as source."""
-        sourced = base.needs.sources if base else {}
-        while True:
-            parcel = Parcel(value, what, sourced, base.parcel if base else None)
-            imports |= parcel.imports
-            key = imports, frozenset(parcel.words | (base.parcel.words if base else set()))
-            if key not in self._found:
-                needs = needs_of(*key, self._packages)
-                warn_of_gaps(
-                    self.name, needs.words, [*parcel.lines, *(one.file for one in needs.sources.values())]
-                )
-                is_same = base is not None and needs.sources == base.needs.sources
-                self._found[key] = needs, base.sources if base and is_same else pickle.dumps(needs.sources)
-            sourced = self._found[key][0].sources
-            if parcel.copied.isdisjoint(sourced):
-                return _Packed(parcel, imports, *self._found[key])
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """What the calls with one image have in common."""
+
+    image: Image
+    pieces: tuple[bytes, ...]
+    numbers: dict[int, list[int]]
+    generators: set[bytes]
+    decode: Decode
+
+
+def _numbers(parcel: Parcel, image: Image) -> list[int]:
+    return [image.reach.numbers[id(root)] for root in parcel.roots]
+
+
+def _bound_values(fn: Callable[..., Any]) -> list[object]:
+    """Return what a partial function or a method carries, of which each call gets a copy."""
+    if not isinstance(fn, partial):
+        return [getattr(fn, "__self__", None)]
+    given = [*fn.args, *fn.keywords.values()]
+    return [
+        *given,
+        *(value for inner in (fn.func, *filter(callable, given)) for value in _bound_values(inner)),
+    ]
+
+
+def _decode(
+    builder: Builder, name: str, left: list[str], stdout: bytes, log: bytes = b"", /, **options: Any
+) -> Any:
+    check_lookups(reports.sought(log), left, builder)
+    check_misses(reports.misses(log), builder, name, has_raised=has_raised(stdout))
+    return decode_output(stdout, **options)
 
 
 def name_of(fn: Callable[..., Any]) -> str:

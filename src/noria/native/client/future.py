@@ -54,7 +54,7 @@ class NativeFuture(NetworkFuture[T]):
     def __init__(
         self,
         name: str,
-        decode: Callable[[bytes], T],
+        decode: Callable[[bytes, bytes], T],
         call: Call,
         files: UnitFiles,
         output: OutputFolder | None,
@@ -93,7 +93,12 @@ class NativeFuture(NetworkFuture[T]):
                 result.release()
 
     def _finish(
-        self, decode: Callable[[bytes], T], call: Call, files: UnitFiles, may_split: bool, outcome: Outcome
+        self,
+        decode: Callable[[bytes, bytes], T],
+        call: Call,
+        files: UnitFiles,
+        may_split: bool,
+        outcome: Outcome,
     ) -> T:
         self._is_kept = False
         self._log = reports.without_reports(outcome.log)
@@ -116,7 +121,7 @@ class NativeFuture(NetworkFuture[T]):
             # A call must not see the files of its neighbours.
             raise NeedsOwnUnit
         try:
-            value = decode(stdout)
+            value = decode(stdout, outcome.log)
         except Exception as error:
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):

@@ -1,206 +1,251 @@
-"""Follow a call's imports to the source of the user's own modules and to the packages that miners install."""
+"""Find and read the source of the user's modules, and follow their imports."""
 
 from __future__ import annotations
 
 import ast
-import dis
-import io
 import os
-import pickle
-import re
 import sys
-import warnings
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from enum import Enum
-from functools import lru_cache
+from functools import cache, lru_cache
 from importlib.machinery import EXTENSION_SUFFIXES
-from importlib.util import decode_source, resolve_name
-from itertools import product
+from importlib.util import cache_from_source, decode_source
 from pathlib import Path
 from types import CodeType, FunctionType
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
 
-from noria.client.files.errors import FileNotSent
-from noria.client.files.sought import LOOKUPS
-from noria.native.client.requirements import Origin, Packages, Requirements, places
+from noria.native.client.image.origins import SCRIPT, Origins, Way, namespace
+from noria.native.client.image.uses import Uses, scan
+from noria.native.client.requirements import places
 from noria.native.kit.modules import Source
+from noria.primitives.syntax import compile_quietly, parse_quietly
 from noria.work.capture.origins import CannotTravel
-from noria.work.results.notices import SandboxWarning
 
-PRESENT: Final = sys.stdlib_module_names | {"__main__", "cloudpickle", "noria"}
-"""The top-level modules that every jail has."""
-GENERATORS: Final = frozenset({"Random", "RandomState", "Generator"})
-TEXT: Final = "'"
-"""Marks the short string constants among the names that code reads."""
-TEXT_MAX: Final = 100
-JAILS_OWN: Final = re.compile(r"HOME|PATH|PYTHONPATH|TMPDIR|LANG|\w+_THREADS")
 NEVER_TRUE: Final = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
+COMPILED: Final = "it is compiled, and does not come from an index"
 
 
-class Needs(NamedTuple):
-    """What a call needs beside its pickles."""
+class Text(NamedTuple):
+    """A module's source, and what it uses when it is imported."""
 
-    sources: dict[str, Source]
-    requirements: Requirements
-    words: set[str]
+    source: Source
+    uses: Uses
+    tree: ast.Module
+    changed_ns: int
+    """The time of its file when it was read."""
 
 
-def needs_of(imports: Iterable[str], words: Iterable[str], packages: Packages) -> Needs:
-    """Follow these imports. ``name.*`` means a whole package, and `words` are the names that the code reads.
+class Closure(NamedTuple):
+    """What some modules import, directly or not."""
+
+    texts: dict[str, Text]
+    libraries: set[str]
+    loaded_libraries: list[str]
+    """The modules outside Python's library that the top level of a loaded module has imported."""
+
+
+_FIRST_READ: Final[WeakKeyDictionary[object, tuple[object, Text]]] = WeakKeyDictionary()
+"""The text of each loaded module, with the specification that a reload replaces."""
+
+
+def read(name: str) -> Text | None:
+    """Return a module's text, or None if it has no file. Later edits do not change that of a loaded module.
 
     Raises
     ------
     CannotTravel
-        If a module is compiled or unreadable, and does not come from an index.
+        If the module is compiled or unreadable.
     """
-    waiting, used, seen = set(imports), set(words), set[str]()
-    files: dict[str, tuple[Path, str]] = {}
-    tops: set[str] = set()
-    while True:
-        while waiting:
-            seen.add(name := waiting.pop())
-            if (top := name.partition(".")[0]) in PRESENT:
+    module = sys.modules.get(name)
+    variables = namespace(module)
+    if not variables:
+        file = next(_files(name), None)
+        return None if file is None else _read(name, file, is_loaded=False)
+    spec = variables.get("__spec__")
+    known = _FIRST_READ.get(module)
+    if known is None or known[0] is not spec:
+        folders = [Path(folder, "__init__.py") for folder in variables.get("__path__") or ()]
+        files = [Path(variables["__file__"])] if isinstance(variables.get("__file__"), str) else folders
+        if not files:
+            return None
+        known = _FIRST_READ[module] = spec, _read(name, files[0], is_loaded=True)
+    return known[1]
+
+
+def read_quietly(name: str) -> Text | None:
+    """Return a module's text, or None if it has none that can travel."""
+    with suppress(CannotTravel):
+        return read(name)
+    return None
+
+
+def top_level_names() -> set[str]:
+    """Return the names in the folders of ``sys.path``. A search for each candidate would be slow."""
+    names: set[str] = set()
+    for folder in sys.path:
+        with suppress(OSError):
+            names |= _names_in(folder or ".", Path(folder).stat().st_mtime_ns)
+    return names
+
+
+@lru_cache(maxsize=64)
+def _names_in(folder: str, changed_ns: int) -> frozenset[str]:
+    return frozenset(path.name.partition(".")[0] for path in Path(folder).iterdir())
+
+
+def unreadable(name: str, reason: str) -> CannotTravel:
+    """Return the error for a module without source."""
+    pin = f"{name.partition('.')[0]}@name==version"
+    remedy = f"use plain Python files, or name its wheel on the miners' index: packages=[{pin!r}]"
+    return CannotTravel(f"module {name}", reason, remedy, "")
+
+
+def with_packages(name: str) -> Iterator[str]:
+    """Yield the packages around a module, and the module. Stop at a name that is only a variable."""
+    parts = name.split(".")
+    parent = ""
+    for part in parts:
+        module = f"{parent}.{part}" if parent else part
+        if module not in sys.modules and parent in sys.modules:
+            variables = namespace(sys.modules[parent])
+            if variables and (part in variables or "__path__" not in variables):
+                return
+        yield module
+        parent = module
+
+
+def submodules(package: str) -> Iterator[str]:
+    """Yield a module and all modules below it, except tests."""
+    yield package
+    names = {path.name.partition(".")[0] for folder in folders_of(package) for path in folder.glob("*")}
+    for name in sorted(names):
+        if name.isidentifier() and name != "tests" and not name.startswith("__"):
+            inner = f"{package}.{name}"
+            if inner in sys.modules or next(_files(inner), None):
+                yield from submodules(inner)
+
+
+def folders_of(package: str) -> list[Path]:
+    """Return the folders of a package; none for a plain module."""
+    if variables := namespace(sys.modules.get(package)):
+        return [Path(folder) for folder in variables.get("__path__") or ()]
+    return [file.parent for file in _files(package) if file.name == "__init__.py"]
+
+
+def closure(modules: Iterable[str], origins: Origins) -> Closure:
+    """Follow all imports in the files of these modules, also those that a call may never run."""
+    found = Closure({}, set(), [])
+    waiting = sorted(modules)
+    seen: set[str] = set()
+    for name in waiting:
+        if origins.way(name.partition(".")[0]) in (Way.LIBRARY, Way.NORIA):
+            found.libraries.add(name.partition(".")[0])
+            continue
+        for module in with_packages(name):
+            if module in seen or module == SCRIPT:
                 continue
-            tops.add(top)
-            for module, file in () if packages.origin(top) is Origin.INSTALLED else _files(name):
-                if module not in files:
-                    text, more, read = _read(module, file)
-                    files[module] = file, text
-                    waiting |= more - seen
-                    used |= read
-        requirements = packages.resolve(tops)
-        if not (waiting := {f"{name}.*" for name in requirements.source_modules} - seen):
-            break
-    return Needs(
-        {
-            name: Source(str(file), file.name == "__init__.py", text, _data(name, used))
-            for name, (file, text) in sorted(files.items())
-        },
-        requirements,
-        used,
+            seen.add(module)
+            if (text := read_quietly(module)) is None:
+                continue
+            found.texts[module] = text
+            waiting += text.uses.imports
+            if module in sys.modules:
+                found.loaded_libraries.extend(_loaded_libraries(text, origins))
+    return found
+
+
+def may_be_edited(name: str) -> bool:
+    """Return whether the text of a loaded module may differ from the one that Python has run."""
+    text = read_quietly(name)
+    if text is None or text.changed_ns < _process_start_ns():
+        return False
+    with suppress(OSError, TypeError, NotImplementedError):
+        # An import records the time and size of the source in the cached bytecode.
+        with open(cache_from_source(text.source.file), "rb") as cached:  # noqa: PTH123
+            seconds = int.from_bytes(cached.read(12)[8:], "little")
+        return seconds != text.changed_ns // 10**9 % 2**32
+    return True
+
+
+@cache
+def _process_start_ns() -> int:
+    with suppress(OSError, ValueError, IndexError):
+        ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
+        age = time.clock_gettime(time.CLOCK_BOOTTIME) - (ticks + 1) / os.sysconf("SC_CLK_TCK")
+        return time.time_ns() - int(age * 10**9)
+    return 0
+
+
+def is_edited(name: str) -> bool:
+    """Return whether a loaded module has a function that its text would not define."""
+    text = read_quietly(name)
+    if text is None or not may_be_edited(name):
+        return False
+    defined = set(_codes(_compiled(text.source.text)))
+    variables = namespace(sys.modules.get(name))
+    values = list(variables.values())
+    values += [one for kind in values if issubclass(type(kind), type) for one in vars(kind).values()]
+    loaded = (one.__code__ for one in values if type(one) is FunctionType and one.__globals__ is variables)
+    return any(
+        defined.isdisjoint([next(_codes(one))]) for one in loaded if one.co_filename == text.source.file
     )
 
 
-def warn_of_gaps(name: str, words: set[str], files: Iterable[str]) -> None:
-    """Warn if the code in these files would silently miss an environment variable or a file beside it."""
-    texts = sorted(word[1:] for word in words if word[0] == TEXT)
-    if not words.isdisjoint(("environ", "getenv")):
-        for text in (one for one in texts if one in os.environ and not JAILS_OWN.fullmatch(one)):
-            remedy = "read it in the main program, and pass the value"
-            warnings.warn(f"{name} may read ${text}, which a call lacks: {remedy}", SandboxWarning, 1)
-    if "__file__" in words and not words.isdisjoint(LOOKUPS):
-        for folder, text in product({Path(file).parent for file in files}, texts):
-            if text.strip("/.") and text[0] != "/" and os.path.lexists(path := folder / text):
-                remedy = "pass it as a Path argument"
-                warnings.warn(
-                    f"{name} may look for {str(path)!r}, which stays here: {remedy}", FileNotSent, 1
-                )
+def _codes(code: CodeType) -> Iterator[tuple[object, ...]]:
+    """Yield what identifies the behaviour of some code, and of each function in it."""
+    constants = tuple(one.co_name if type(one) is CodeType else repr(one) for one in code.co_consts)
+    yield code.co_qualname, code.co_code, code.co_names, constants
+    for constant in code.co_consts:
+        if type(constant) is CodeType:
+            yield from _codes(constant)
 
 
-@lru_cache(maxsize=4096)
-def scan(code: CodeType, package: str) -> tuple[frozenset[str], frozenset[str]]:
-    """Return what a function imports, and the names that it reads."""
-    imports, words = set[str](), set(code.co_names)
-    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-    for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
-        if step.opname == "IMPORT_NAME":
-            imports.update(_imported("." * level.argval + step.argval, names.argval or (), package))
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            more, read = scan(inner, package)
-            imports, words = imports | more, words | read
-        elif type(inner) is str and len(inner) <= TEXT_MAX:
-            words.add(TEXT + inner)
-    return frozenset(imports), frozenset(words)
+def _loaded_libraries(text: Text, origins: Origins) -> Iterator[str]:
+    for name in text.uses.eager_imports:
+        top = name.partition(".")[0]
+        is_loaded = name in sys.modules and top not in sys.stdlib_module_names
+        if is_loaded and origins.way(top) is Way.LIBRARY:
+            yield name
 
 
-def _imported(module: str, names: Iterable[str], package: str) -> Iterator[str]:
-    with suppress(ImportError):
-        yield (module := resolve_name(module, package))
-        yield from (f"{module}.{name}" for name in names if name != "*")
+def _files(name: str) -> Iterator[Path]:
+    """Yield the file of a module that is not loaded. A namespace has several, which do not exist."""
+    parent, _, last = name.rpartition(".")
+    if not parent:
+        yield from (place / "__init__.py" if place.is_dir() else place for place in map(Path, places(name)))
+        return
+    above = folders_of(parent)
+    packages = [folder / last / "__init__.py" for folder in above if (folder / last).is_dir()]
+    modules = [folder / (last + end) for folder in above for end in (".py", *EXTENSION_SUFFIXES)]
+    yield from [*filter(Path.exists, packages)] or [*filter(Path.exists, modules)] or packages
 
 
-def _files(name: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files of a module and of the packages around it. That of a namespace does not exist."""
-    top, *rest = name.split(".")
-    found, module = [*map(Path, places(top))], top
-    while found:
-        yield module, found[0] / "__init__.py" if found[0].is_dir() else found[0]
-        if not rest:
-            return
-        if (part := rest.pop(0)) == "*":
-            for inner in {path.name.partition(".")[0] for one in found for path in one.glob("*")}:
-                if inner.isidentifier() and inner != "tests" and not inner.startswith("__"):
-                    yield from _files(f"{module}.{inner}.*")
-            return
-        folders = [one / part for one in found if (one / part).is_dir()]
-        modules = [one / (part + end) for one in found for end in (".py", *EXTENSION_SUFFIXES)]
-        found = (
-            [one for one in folders if (one / "__init__.py").exists()]
-            or [*filter(Path.exists, modules)]
-            or folders
-        )
-        module += f".{part}"
-
-
-def _read(module: str, file: Path) -> tuple[str, set[str], set[str]]:
+def _read(name: str, file: Path, *, is_loaded: bool) -> Text:
+    is_package = file.name == "__init__.py"
     try:
         if file.suffix != ".py":
-            raise ValueError("it is compiled, and does not come from an index")
-        is_package = file.name == "__init__.py"
-        text = "" if is_package and not file.exists() else decode_source(file.read_bytes())
-        return text, *_parsed(text, module if is_package else module.rpartition(".")[0])
+            raise ValueError(COMPILED)
+        is_namespace = is_package and not file.exists()
+        changed_ns = 0 if is_namespace else file.stat().st_mtime_ns
+        text = "" if is_namespace else decode_source(file.read_bytes())
+        uses, tree = _parsed(text, name if is_package else name.rpartition(".")[0])
     except (OSError, SyntaxError, ValueError) as error:
-        remedy = "use plain Python files, or publish a wheel on the miners' index and install it from there"
-        raise CannotTravel(f"module {module}", str(error), remedy, "") from None
+        raise unreadable(name, str(error)) from None
+    return Text(Source(str(file), is_package, text, is_loaded), uses, tree, changed_ns)
 
 
 @lru_cache(maxsize=1024)
-def _parsed(text: str, package: str) -> tuple[set[str], set[str]]:
-    """Return what a module imports, and the names that it reads."""
-    imports, words = set[str](), set[str]()
-    nodes: list[ast.AST] = [ast.parse(text)]
-    for node in nodes:
-        if isinstance(node, ast.Import):
-            imports.update(alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            names = [alias.name for alias in node.names]
-            imports.update(_imported("." * node.level + (node.module or ""), names, package))
-            words.update(names)
-        elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
-            words.add(node.id if isinstance(node, ast.Name) else node.attr)
-        elif isinstance(node, ast.Constant) and type(node.value) is str and len(node.value) <= TEXT_MAX:
-            words.add(TEXT + node.value)
-        is_skipped = isinstance(node, ast.If) and ast.unparse(node.test) in NEVER_TRUE
-        nodes += node.orelse if is_skipped else ast.iter_child_nodes(node)  # type: ignore[attr-defined]
-    return imports, words
+def _parsed(text: str, package: str) -> tuple[Uses, ast.Module]:
+    """Return what a module uses, and its syntax without the branches that an import never takes."""
+    tree = parse_quietly(text)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.If) and ast.unparse(node.test) in NEVER_TRUE:
+            node.body = [ast.copy_location(ast.Pass(), node)]
+    return scan(compile_quietly(tree), package), tree
 
 
-def _data(module: str, used: set[str]) -> dict[str, bytes]:
-    """Pickle the variables of a loaded module and of its classes, if some code reads them."""
-    data, variables = {}, dict(getattr(sys.modules.get(module), "__dict__", {}))
-    for owner, kind in list(variables.items()):
-        if isinstance(kind, type) and kind.__module__ == module and not issubclass(kind, Enum):
-            members = vars(kind).items()
-            variables |= {
-                f"{owner}.{name}": one for name, one in members if not hasattr(type(one), "__get__")
-            }
-    for path, value in variables.items():
-        if (name := path.rpartition(".")[2]) not in used or name.startswith("__"):
-            continue
-        if type(value) is FunctionType and value.__module__ == "__main__":
-            reason = "the main program has put its own function there, and the module travels as source"
-            raise CannotTravel(f"{module}.{path}", reason, "pass that function as an argument", "")
-        with suppress(Exception):
-            _DataPickler(file := io.BytesIO(), 5).dump(value)
-            data[path] = file.getvalue()
-    return data
-
-
-class _DataPickler(pickle.Pickler):
-    def reducer_override(self, value: object) -> Any:
-        """Refuse random generators, so that each jail's import creates its own."""
-        if type(value).__name__ in GENERATORS:
-            raise pickle.PicklingError
-        return NotImplemented
+@lru_cache(maxsize=256)
+def _compiled(text: str) -> CodeType:
+    return compile_quietly(parse_quietly(text))

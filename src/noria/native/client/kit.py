@@ -12,7 +12,9 @@ from typing import Any, Final
 PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
-    "noria.native.kit": "calls chunks lookups modules references results runner",
+    "noria.native.kit": (
+        "calls chunks copies layers lookups misses modules rebuild references results runner settings"
+    ),
     "noria.work": "object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
@@ -31,6 +33,7 @@ def packed_kit() -> bytes:
     code = {f"{package}.__init__": compile("", package, "exec") for package in PACKAGES}
     code |= {name: _code(name) for name in (*sorted(MODULES), "cloudpickle.cloudpickle")}
     code |= {"noria_kit": _code("noria.native.kit.entry"), "cloudpickle.__init__": _code("cloudpickle")}
+    code["sitecustomize"] = _code("noria.native.kit.children")
     with zipfile.ZipFile(file := io.BytesIO(), "w") as archive:
         for name, compiled in code.items():
             # The flag 1 means that no source needs to match.

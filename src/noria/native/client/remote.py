@@ -42,12 +42,15 @@ class NativeRemote(Remote):
 
     def _use(self, arguments: tuple[Any, ...], given: tuple[Any, ...]) -> Any:
         from noria.native.client.functions import NativeFunction
+        from noria.native.client.image.build import Builder
+        from noria.native.client.image.origins import Origins
         from noria.native.outputs import split_output
 
-        use = NativeFunction(partial(use_watched, use_object)).call(arguments)
+        setup = self._pickle.setup
+        use = NativeFunction(partial(use_watched, use_object), Builder(Origins(), setup)).call(arguments)
         with _LOCK:
             machine, settings = _machine(os.getpid())
-            call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python)
+            call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python, env=setup.env)
             run = machine.start(None, call, memoryview(b"".join(use.pieces)), None, settings.folder / "spool")
             try:
                 ended = run.result()
@@ -63,7 +66,7 @@ class NativeRemote(Remote):
             raise TypeError(
                 f"{self!r} wrote a file, which would be lost: use load(), or submit a function that writes it"
             )
-        return use.decode(stdout)
+        return use.decode(stdout, ended.log)
 
 
 def _restored(*fields: Any) -> NativeRemote:

@@ -6,15 +6,18 @@ import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from noria.native.jail.worker import LOST
 from noria.native.kit.chunks import LAST
 from noria.native.kit.lookups import PATTERNS_MAX, SOUGHT
+from noria.native.kit.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
+from noria.work.results.decode import printable
 
 LOSSES_MAX: Final = 4
 _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
+_MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
 _LAST: Final = re.compile(rf"\n{LAST}([0-9]{{1,9}}) ([0-9]{{1,9}})\n".encode())
 _SHELL_LOOKUP: Final = re.compile(
     r"""(?:>>\s*|(?:test|\[)\s+(?:!\s+)?-[defrs]\s+)["']?([\w./-]+)(?![\w./$-])"""
@@ -22,9 +25,27 @@ _SHELL_LOOKUP: Final = re.compile(
 _SHELL_PATTERN: Final = re.compile(r"(?<!\S)(?=[\w./-]*\*)(?=[*./-]*\w)[\w./*-]+(?![^\s;|)])")
 
 
+class Miss(NamedTuple):
+    """Something that a call asked for and did not get. `noria.native.kit.misses` lists the kinds."""
+
+    kind: str
+    name: str
+    reason: str
+
+
+def misses(log: bytes) -> list[Miss]:
+    """Return what a call has missed."""
+    for line in _MISSED.findall(log)[-1:]:
+        with suppress(ValueError, TypeError, RecursionError):
+            rows = [Miss(*row) for row in json.loads(line)]
+            if all(type(text) is str for row in rows for text in row):
+                return [Miss(*(printable(text[:TEXT_MAX]) for text in row)) for row in rows]
+    return []
+
+
 def without_reports(log: bytes) -> bytes:
     """Return a log without the lines that are meant only for the client."""
-    return _LAST.sub(b"", _SOUGHT.sub(b"", log))
+    return _LAST.sub(b"", _SOUGHT.sub(b"", _MISSED.sub(b"", log)))
 
 
 def losses(log: bytes) -> list[str]:

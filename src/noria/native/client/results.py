@@ -12,6 +12,7 @@ from typing import Any
 
 from noria.native.client.remote import NativeRemote
 from noria.native.kit.references import is_returnable
+from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
@@ -21,18 +22,25 @@ from noria.work.results.parts import decode_any
 
 
 def decode_output(
-    stdout: bytes, *, code: Sequence[Any], imports: tuple[str, ...], sourced: tuple[str, ...], trusts: bool
+    stdout: bytes,
+    *,
+    code: Sequence[Any],
+    imports: tuple[str, ...],
+    sourced: tuple[str, ...],
+    trusts: bool,
+    setup: CallSetup = NO_SETUP,
 ) -> Any:
     """Return a call's value, with a `Remote` for each pickle, or raise its exception.
 
     `code` went with the call by value, and the modules `sourced` as source. `trusts` loads each pickle.
+    Otherwise its methods run with the call's `setup`.
     """
     sent, opened = SentCode(0, dict(enumerate(code)), ({},)), list[tuple[NativeRemote, Pickle]]()
 
     def receive(name: object, data: object, position: object, numbers: object) -> object:
         if type(name) is not str or type(data) is not bytes:
             raise MalformedValue("malformed result: an unexpected object")
-        content = Pickle(name, data, sent.find(position, numbers), NATIVE_RUNTIME, imports)
+        content = Pickle(name, data, sent.find(position, numbers), NATIVE_RUNTIME, imports, setup)
         if trusts:
             return NativeRemote(content).load()
         # The decoder passes parts to libraries, and an empty `Remote` cannot start calls for them.

@@ -19,6 +19,9 @@ from functools import cache, update_wrapper, wraps
 from types import ModuleType
 from typing import Any, Final
 
+from noria.native.kit import modules
+from noria.native.kit.references import moved
+
 SOUGHT: Final = "noria: looked for "
 """Begins a line with a JSON list of glob patterns."""
 PATTERNS_MAX: Final = 64
@@ -140,7 +143,7 @@ def _note(describe: Callable[..., str], positional: tuple[Any, ...], named: dict
 
 def _absent(path: Any, *_: object, **__: object) -> str:
     name = os.fsdecode(path)
-    is_missed = name and not name.endswith((".py", ".pyc")) and not _exists(name)
+    is_missed = name and not name.endswith(".pyc") and not _exists(name)
     return glob.escape(_as_in_script(name)) if is_missed else ""
 
 
@@ -161,6 +164,9 @@ def _globbed(pathname: Any, *, root_dir: Any = None, recursive: bool = False, **
 def _as_in_script(path: str) -> str:
     """Return a path as the script would name it; nothing if it belongs to the jail."""
     path = os.path.abspath(path)  # noqa: PTH100
+    if path.startswith(moved("/")):
+        # The client knows which files of that package it has sent.
+        return path
     if _JAILS_OWN.match(path) or path.startswith(f"{sys.base_prefix}/"):
         return ""
     if path.startswith(f"{HOME}/"):
@@ -177,6 +183,8 @@ def _is_callers_own(*, is_listing: bool) -> bool | None:
         is_passing = package in _PASSING or package.startswith("pathlib.")
         is_own = not (is_passing or file.startswith(("<frozen", "/packages/", f"{sys.base_prefix}/lib")))
         name = frame.f_code.co_name
+        if package == modules.__name__:
+            return None
         if not is_own and (package.partition(".")[0] in _UNRELATED or name in _UNRELATED_FUNCTIONS):
             return None
         if is_passing and is_listing and (package == "glob" or _GLOBBING.fullmatch(name)):

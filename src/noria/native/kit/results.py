@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import io
 import sys
+from types import ModuleType
 from typing import Any, Final
 
 import cloudpickle
@@ -29,9 +30,11 @@ _write_standard: Final = Encoder.other
 class Program:
     """The user's code in one call, as the codec sees it."""
 
-    def __init__(self, objects: list[Any], modules: dict[str, Any]) -> None:
-        self.objects, self._modules = objects, modules
-        self.classes = {str(number): one for number, one in enumerate(objects) if isinstance(one, type)}
+    def __init__(self, objects: list[Any], modules: set[str]) -> None:
+        # A result refers to a module by its name.
+        self.objects = [object() if issubclass(type(one), ModuleType) else one for one in objects]
+        self._modules = modules
+        self.classes = {str(number): one for number, one in enumerate(objects) if issubclass(type(one), type)}
         self.names = {id(kind): name for name, kind in self.classes.items()}
 
     def class_name(self, kind: type) -> str:

@@ -1,58 +1,178 @@
-"""Run one unit in the jail.
-
-::
-
-    rest = pickle of the user's modules ‖ pickles of the function ‖ pickles of the calls ‖ module
-
-The function and the calls each have three pickles: the lines for tracebacks, the value, and the code that
-came by value. The optional name of a module ends the unit. It is imported first, so that a seed reaches it.
-"""
+"""Run one unit in the jail. `docs/internals/images.md` gives the sections of its payload."""
 
 from __future__ import annotations
 
 import importlib
-import io
+import marshal
 import pickle
 import random
 import sys
+import traceback
+from collections import defaultdict
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
-from noria.native.kit import references, results
-from noria.native.kit.modules import OwnModules, show_lines
+from noria.native.kit import misses, rebuild, references, results, settings
+from noria.native.kit.layers import Layers
+from noria.native.kit.modules import MODULES, show_lines
+from noria.native.kit.references import (
+    ARGUMENTS,
+    FACTS,
+    FOLDER,
+    FUNCTION,
+    INITIALIZER,
+    KEPT,
+    LINES,
+    PACKAGE,
+    PASSING,
+    SETTINGS,
+    SOURCES,
+    Facts,
+    Sections,
+    split,
+)
 
-MODULES: Final = OwnModules()
+IMAGE: Final = Path(FOLDER, "image")
+"""The running call's sections without its function and arguments, for the Python processes that it starts."""
+NAMES: Final = Path(FOLDER, "names")
+"""The top-level names of the user's modules."""
+ARGV: Final = "argv"
 
 
-def main(rest: bytes) -> tuple[bytes, bool]:
-    """Return a unit's stdout, and whether its function has returned."""
-    file, code = io.BytesIO(rest), references.code
-    try:
-        MODULES.replace(pickle.load(file))
-        lines: dict[str, dict[int, str]] = {}
-        function = _load(file, lines)
-        calls, named, is_chunk = _load(file, lines)
-        if seeded := file.read().decode():
-            importlib.import_module(seeded)
-        _reseed()
-        values = [function(*positional, **named) for positional in calls]
-        return results.returned(
-            values if is_chunk else values[0], results.Program(code, MODULES.sources)
-        ), True
-    except BaseException as error:
-        return results.raised(error, results.Program(code, MODULES.sources)), False
-    finally:
-        code.clear()
+class Runner:
+    """Keeps the user's modules between the calls of one process."""
+
+    def __init__(self, *, is_child: bool) -> None:
+        self._is_child = is_child
+        self._layers = Layers()
+        self._sources = b""
+        self._lines = b""
+        self._saved: dict[int, list[bytes]] = {}
+        self._is_initialised = False
+        self._own_settings: set[str] = set()
+        """The settings that the initializer has changed."""
+
+    def main(self, rest: bytes) -> tuple[bytes, bool]:
+        """Return a unit's stdout, and whether its function has returned."""
+        try:
+            function, (calls, named, is_chunk) = self._open(split(rest))
+            _reseed()
+            values = [function(*positional, **named) for positional in calls]
+            return results.returned(values if is_chunk else values[0], self._program()), True
+        except BaseException as error:
+            return results.raised(error, self._program()), False
+
+    def load_image(self, sections: Sections) -> tuple[Facts, dict[str, Any]]:
+        """Give this process the user's modules and the client's settings, and return the latter too."""
+        facts = Facts(*marshal.loads(sections[FACTS][0]))
+        if sections[SOURCES][0] != self._sources:
+            self._sources = sections[SOURCES][0]
+            if not MODULES.replace(pickle.loads(self._sources), writes_files=not self._is_child):
+                self._layers.clear()
+        MODULES.install(sections[PACKAGE], writes_files=not self._is_child)
+        if sections[LINES][0] != self._lines:
+            self._lines = sections[LINES][0]
+            _show(marshal.loads(self._lines))
+        loaded = self._layers.keep(sections[KEPT])
+        if not loaded:
+            self._is_initialised = False
+        if not self._is_initialised or ARGV not in self._own_settings:
+            sys.argv[:] = facts.argv
+        MODULES.import_libraries()
+        for data in sections[KEPT][loaded:]:
+            if self._load(data, is_kept=True):
+                # The initializer has the last word on a library.
+                self._is_initialised = False
+        for data in sections[PASSING]:
+            self._load(data, is_kept=False)
+        if not self._is_initialised:
+            self._own_settings.clear()
+        wanted: dict[str, Any] = self._value(sections, facts, SETTINGS) if sections[SETTINGS] else {}
+        for name, value in wanted.items():
+            if name not in self._own_settings:
+                settings.write(name, value)
+        return facts, wanted
+
+    def _open(self, sections: Sections) -> tuple[Any, Any]:
+        """Load the image, run the initializer if necessary, and return the function and its calls."""
+        facts, wanted = self.load_image(sections)
+        self._save_for_children(sections)
+        if facts.seeded:
+            importlib.import_module(facts.seeded)
+        if sections[INITIALIZER] and not self._is_initialised:
+            initializer, given = self._value(sections, facts, INITIALIZER)
+            self._initialise(initializer, given, wanted)
+        return self._value(sections, facts, FUNCTION), self._value(sections, facts, ARGUMENTS)
+
+    def _load(self, data: bytes, *, is_kept: bool) -> bool:
+        """Call `Layers.load`. If that fails, note the class or function at fault."""
+        try:
+            return self._layers.load(data, is_kept=is_kept)
+        except (ImportError, MemoryError):
+            raise
+        except Exception as error:
+            if (name := _culprit(error)) is not None:
+                misses.note(misses.BROKEN, name, f"{type(error).__name__}: {error}")
+            raise
+
+    def _value(self, sections: Sections, facts: Facts, kind: int) -> Any:
+        code = self._layers.code
+        references.code[:] = [code[number] for number in facts.numbers[kind]]
+        try:
+            return pickle.loads(sections[kind][0])
+        finally:
+            references.code.clear()
+
+    def _initialise(self, initializer: Callable[..., object], given: Any, wanted: dict[str, Any]) -> None:
+        earlier = self._layers.script_variables()
+        argv = list(sys.argv)
+        try:
+            initializer(*given)
+        except BaseException as error:
+            error.add_note("The executor's initializer raised this, so the call did not run.")
+            self._layers.spoil()
+            raise
+        self._layers.protect_changes(earlier)
+        self._own_settings = {name for name in wanted if repr(settings.read(name)) != repr(wanted[name])}
+        if sys.argv != argv:
+            self._own_settings.add(ARGV)
+        self._is_initialised = True
+
+    def _save_for_children(self, sections: Sections) -> None:
+        image = {kind: sections[kind] for kind in (SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS)}
+        if image != self._saved:
+            self._saved = image
+            IMAGE.write_bytes(marshal.dumps(image))
+            names = (*misses.own_modules, *MODULES.sources.installed)
+            NAMES.write_text(" ".join({name.partition(".")[0] for name in names}))
+
+    def _program(self) -> results.Program:
+        return results.Program(self._layers.code, {*MODULES.sources.modules, *MODULES.sources.installed})
 
 
-def _load(file: io.BytesIO, lines: dict[str, dict[int, str]]) -> Any:
-    for name, more in pickle.load(file).items():
-        known = lines[name] = lines.get(name, {}) | more
-        if name not in (source.file for source in MODULES.sources.values()):
-            show_lines(name, [known.get(number, "\n") for number in range(1, max(known) + 1)])
-    unpickler = pickle.Unpickler(file)
-    value = unpickler.load()
-    references.code += unpickler.load()
-    return value
+def saved_image() -> Sections:
+    """Return the image of the call that has started this process."""
+    return defaultdict(list, marshal.loads(IMAGE.read_bytes()))
+
+
+def _show(lines: dict[str, dict[int, str]]) -> None:
+    """Give tracebacks the lines of the functions whose files did not travel whole."""
+    for file, known in lines.items():
+        show_lines(file, [known.get(number, "\n") for number in range(1, max(known) + 1)])
+
+
+def _culprit(error: Exception) -> str | None:
+    """Return the user's class or function that raised while a layer was loading; None if an import did."""
+    name = ""
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        if frame.f_code.co_name == "<module>":
+            return None
+        if frame.f_code is rebuild.make_class.__code__:
+            name = f"{frame.f_locals['body'].get('__module__')}.{frame.f_locals['name']}"
+        elif frame.f_globals.get("__name__") in misses.own_modules:
+            name = f"{frame.f_globals['__name__']}.{frame.f_code.co_qualname}"
+    return name
 
 
 def _reseed() -> None:

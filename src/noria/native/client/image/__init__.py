@@ -1,0 +1,1 @@
+"""Copy the user's loaded modules for a native call. See `docs/internals/images.md`."""

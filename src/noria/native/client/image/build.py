@@ -1,0 +1,375 @@
+"""Build the image for a call's function and arguments, and change the plan until that succeeds."""
+
+from __future__ import annotations
+
+import marshal
+import sys
+from collections import Counter
+from collections.abc import Collection, Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from types import CodeType
+from typing import Any, Final, TypeAlias
+
+from noria.client.maps.call_kinds import kind_of
+from noria.native.client.image import libraries, package_files, stages
+from noria.native.client.image.layer import Layer, Stage, can_run_again
+from noria.native.client.image.notices import Notices
+from noria.native.client.image.origins import SCRIPT, Origins, module_of
+from noria.native.client.image.package_files import DataFiles
+from noria.native.client.image.plan import Plan, Reach, Uncopyable, Variable
+from noria.native.client.image.sink import LARGE_BYTES, TooLarge, pieces_of, section
+from noria.native.client.image.snapshot import Snapshot
+from noria.native.client.image.sources import Needs, needs_of, sections_of
+from noria.native.client.image.statements import Statement, statements_of
+from noria.native.client.image.uses import scan
+from noria.native.client.image.walk import Walk
+from noria.native.client.pickling import PAYLOAD_BYTES_MAX, Parcel, too_large
+from noria.native.kit.references import KEPT, LINES, PASSING
+from noria.work.call_setup import NO_SETUP, CallSetup
+from noria.work.capture.origins import CannotTravel
+
+History: TypeAlias = tuple[frozenset[Variable], ...]
+"""The variables in each kept layer of an image."""
+
+MODULES_AGAIN_MAX: Final = 6
+"""If more modules of a package cannot be copied, all of it is imported. Each costs a further attempt."""
+HISTORY_LAYERS_MAX: Final = 8
+RECENT_MAX: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """The user's modules as they were at one moment.
+
+    Attributes
+    ----------
+    top
+        The highest layer.
+    kept, passing
+        The sections of the layers, in chunks.
+    pieces
+        Its part of a payload, without the settings.
+    sourced
+        The modules whose source travels too.
+    settings
+        The libraries' settings, and `carried` their pickle.
+    """
+
+    plan: Plan
+    reach: Reach
+    top: Layer
+    needs: Needs
+    data: DataFiles
+    statements: list[Statement]
+    kept: list[bytes]
+    passing: list[bytes]
+    pieces: tuple[bytes, ...]
+    sourced: tuple[str, ...]
+    argv: list[str]
+    settings: dict[str, Any]
+    carried: Parcel | None
+
+    def holds(self, parcel: Parcel) -> bool:
+        """Return whether the image has all that a value refers to."""
+        reach = self.reach
+        notes = parcel.notes
+        if notes.pickles or not notes.imports <= reach.imports or not notes.loggers <= reach.notes.loggers:
+            return False
+        if not all(id(root) in reach.numbers for root in parcel.roots):
+            return False
+        return stages.computed_names([parcel], reach, self.plan, with_code=False) <= self.plan.computed
+
+
+@dataclass(frozen=True, slots=True)
+class _Recent:
+    image: Image
+    snapshot: Snapshot
+    variables: frozenset[Variable]
+    history: History
+
+
+class _Stack:
+    """The layers of an image that is being built."""
+
+    def __init__(self, plan: Plan, what: str, reach: Reach, top: Layer | None, room: int) -> None:
+        self.reach = reach
+        self.top = top
+        self._room = room
+        self._plan = plan
+        self._what = what
+        self._sizes: Counter[Hashable] = Counter()
+
+    def add(self, kind: int, parts: Sequence[Stage]) -> list[bytes]:
+        """Pickle a layer, and return its section."""
+        self.top = Layer(parts, self._what, self._plan, self.reach, self.top, self._room, self._sizes)
+        self._room -= self.top.sink.size
+        return self.top.sink.section(kind)
+
+
+class Builder:
+    """Builds the images of one executor. Any thread may call it.
+
+    Raises
+    ------
+    CannotTravel, ArchiveTooLarge
+        If the initializer or its arguments cannot be sent.
+    """
+
+    def __init__(self, origins: Origins, setup: CallSetup = NO_SETUP, *, is_seeded: bool = False) -> None:
+        self.origins = origins
+        self.setup = setup
+        self.notices = Notices(dict(setup.env))
+        self.initializer: Parcel | None = None
+        if setup.initializer is not None:
+            self.initializer = Parcel((setup.initializer, setup.initargs), "the initializer", origins)
+        self._replaced = _assigned_by(setup.initializer)
+        self._is_seeded = is_seeded
+        self._history: History = ()
+        """That of the last image. Equal layers stay loaded in a jail."""
+        self._recent: dict[Hashable, _Recent | None] = {}
+        """The latest images by their roots; None if the roots have come only once."""
+
+    def build(self, parcels: Sequence[Parcel]) -> Image:
+        """Copy what these values refer to, as it is now.
+
+        Raises
+        ------
+        CannotTravel, ArchiveTooLarge
+            If no plan works.
+        """
+        key = tuple(id(root) for parcel in parcels for root in parcel.roots)
+        key += tuple(hash(frozenset(parcel.notes.imports)) for parcel in parcels)
+        if (recent := self._recent.get(key)) and (image := self._reused(recent, parcels)):
+            return image
+        plan = Plan(self.origins, replaced=self._replaced, packages=set(self.origins.packages.modules))
+        while True:
+            try:
+                if built := self._attempt(plan, parcels):
+                    self._remember(key, *built)
+                    return built[0]
+            except (Uncopyable, TooLarge) as problem:
+                if self._history:
+                    self._history = ()
+                else:
+                    _amend(plan, problem, parcels[0].what)
+
+    def extend(self, image: Image, parcel: Parcel) -> Image:
+        """Add what a later value refers to. The rest of the image keeps its earlier state."""
+        plan = replace(image.plan, again=dict(image.plan.again), left_out=dict(image.plan.left_out))
+        plan.computed = plan.computed | stages.computed_names([parcel], image.reach, plan, with_code=False)
+        room = PAYLOAD_BYTES_MAX - sum(map(len, image.pieces))
+        while True:
+            stack = _Stack(plan, parcel.what, image.reach.fork(), image.top, room)
+            try:
+                passing = [*image.passing]
+                passing += stack.add(PASSING, [partial(stages.roots, [parcel]), *stages.imports_again(plan)])
+                needs = needs_of(plan, stack.reach)
+                settings = libraries.settings_of(plan, stack.reach) | image.settings
+                known = {(one.module, one.line) for one in image.statements}
+                statements = statements_of(plan, stack.reach, needs.imported)
+                new = [one for one in statements if (one.module, one.line) not in known]
+                carried = self._carried(settings)
+                last: list[Stage] = [
+                    *stages.repeating(new),
+                    partial(stages.roots, [carried] if carried else []),
+                ]
+                passing += stack.add(PASSING, [*last, Walk.mark_the_rest])
+                extended = self._image(
+                    plan, stack, needs, image.data, statements, image.kept, passing, settings, carried
+                )
+                return replace(extended, argv=image.argv) if len(image.argv) > 1 else extended
+            except (Uncopyable, TooLarge) as problem:
+                # The jail has a copy of these modules already.
+                _amend(plan, problem, parcel.what, image.reach.copies)
+
+    def _attempt(
+        self, plan: Plan, parcels: Sequence[Parcel]
+    ) -> tuple[Image, frozenset[Variable], History] | None:
+        """Build an image, or return None after a change of the plan.
+
+        The first pass finds what the values need. If that is only the script's, its pickle is the image.
+        """
+        first = [self.initializer] if self.initializer else []
+        everything = [*first, *parcels]
+        room = PAYLOAD_BYTES_MAX - sum(parcel.sink.size for parcel in everything)
+        plan.folders = ()
+        stack = _Stack(plan, parcels[0].what, Reach(), None, room)
+        passing = stack.add(PASSING, [partial(stages.roots, everything), Walk.mark_the_rest])
+        assert stack.top is not None
+        found = stack.reach
+        needs = needs_of(plan, found)
+        computed = stages.computed_names([*everything, stack.top], found, plan, with_code=True)
+        if not (computed <= plan.computed and needs.own <= plan.packages):
+            plan.computed |= computed
+            plan.packages |= needs.own
+            return None
+        data = package_files.data_files(plan, found)
+        plan.folders = data.folders
+        statements = statements_of(plan, found, needs.imported)
+        settings = libraries.settings_of(plan, found)
+        carried = self._carried(settings)
+        variables = frozenset(one for one in found.variables if one.module != SCRIPT)
+        history = self._layers_for(variables)
+        kept: list[bytes] = []
+        if first or variables or statements or plan.again or plan.folders or (carried and carried.roots):
+            layers: list[list[Stage]] = [[partial(stages.roots, first)]] if first else []
+            layers += [[partial(stages.variables, layer)] for layer in history]
+            layers += [stages.repeating(statements)] if statements else []
+            if prologue := stages.imports_again(plan, found):
+                layers[:1] = [[*prologue, *(layers[0] if layers else ())]]
+            stack = _Stack(plan, parcels[0].what, Reach(), None, room)
+            kept = [chunk for layer in layers for chunk in stack.add(KEPT, layer)]
+            last = [*parcels, carried] if carried else parcels
+            passing = stack.add(PASSING, [partial(stages.roots, last), Walk.mark_the_rest])
+            if stack.reach.imports != found.imports or stack.reach.held != found.held:
+                needs = needs_of(plan, stack.reach)
+        image = self._image(plan, stack, needs, data, statements, kept, passing, settings, carried)
+        return image, variables, history
+
+    def _image(
+        self,
+        plan: Plan,
+        stack: _Stack,
+        needs: Needs,
+        data: DataFiles,
+        statements: list[Statement],
+        kept: list[bytes],
+        passing: list[bytes],
+        settings: dict[str, Any],
+        carried: Parcel | None,
+    ) -> Image:
+        """Warn of what stays behind, and join the parts."""
+        reach = stack.reach
+        assert stack.top is not None
+        sources, sourced = sections_of(needs, plan, reach, data)
+        whole = {text.source.file for text in needs.imported.texts.values()}
+        lines = {file: numbered for file, numbered in reach.lines.items() if file not in whole}
+        groups = [*sources, *section(LINES, marshal.dumps(lines, 2))], kept, passing
+        pieces = tuple(piece for chunks in groups for piece in pieces_of(chunks) if piece)
+        argv = libraries.arguments_of(reach, needs.imported)
+        image = Image(
+            plan,
+            reach,
+            stack.top,
+            needs,
+            data,
+            statements,
+            kept,
+            passing,
+            pieces,
+            sourced,
+            argv,
+            settings,
+            carried,
+        )
+        self._warn_of_libraries(image)
+        self.notices.warn_of_plan(plan, reach, statements)
+        for file in data.too_large:
+            limit = f"packages bring at most {package_files.BYTES_MAX >> 20} MiB of data"
+            self.notices.warn(f"{file} stays behind, because {limit}: pass it as a Path argument")
+        return image
+
+    def _warn_of_libraries(self, image: Image) -> None:
+        parts = image.plan, image.reach, image.needs.imported, image.settings, image.statements
+        for message in list(libraries.left_behind(*parts, is_seeded=self._is_seeded)):
+            self.notices.warn(message)
+
+    def _carried(self, settings: dict[str, Any]) -> Parcel | None:
+        return Parcel(settings, "a library's setting", self.origins) if settings else None
+
+    def _layers_for(self, variables: frozenset[Variable]) -> History:
+        """Divide variables into layers. Functions that share a module get the same, so it stays loaded."""
+        history = self._history
+        if not variables:
+            return ()
+        known = frozenset[Variable]().union(*history)
+        if variables <= known:
+            return history
+        if {one.module for one in known}.isdisjoint(one.module for one in variables):
+            return (variables,)
+        return (*history, variables - known)
+
+    def _remember(
+        self, key: Hashable, image: Image, variables: frozenset[Variable], history: History
+    ) -> None:
+        plan = image.plan
+        reach = image.reach
+        is_small = sum(map(len, (*image.kept, *image.passing))) < LARGE_BYTES
+        if history:
+            is_cheap = is_small and len(history) < HISTORY_LAYERS_MAX and not plan.left_out
+            self._history = history if is_cheap else ()
+        recent = None
+        # A snapshot does not follow files and holes.
+        is_simple = not (
+            plan.folders or plan.packages or plan.left_out or reach.searched or SCRIPT in reach.whole
+        )
+        if key in self._recent and is_small and is_simple:
+            texts = (image.needs.imported.texts | reach.running).items()
+            files = [text.source.file for name, text in texts if name not in sys.modules and text.changed_ns]
+            with suppress(Exception):
+                recent = _Recent(image, Snapshot(plan, reach, files, image.settings), variables, history)
+        if len(self._recent) >= RECENT_MAX and key not in self._recent:
+            self._recent = {}
+        self._recent[key] = recent
+
+    def _reused(self, recent: _Recent, parcels: Sequence[Parcel]) -> Image | None:
+        """Return an earlier image if a new one would be equal."""
+        image = recent.image
+        if not all(map(image.holds, parcels)):
+            return None
+        if recent.history is not self._history and self._layers_for(recent.variables) != recent.history:
+            return None
+        if not recent.snapshot.is_current(libraries.settings_of(image.plan, image.reach)):
+            return None
+        if libraries.arguments_of(image.reach, image.needs.imported) != image.argv:
+            return None
+        try:
+            self._warn_of_libraries(image)
+        except Uncopyable:
+            return None
+        self._history = recent.history or self._history
+        return image
+
+
+def _assigned_by(initializer: Any) -> set[Variable]:
+    """Return the globals that an initializer assigns."""
+    code = None if initializer is None else kind_of(initializer)
+    if type(code) is not CodeType:
+        return set()
+    return {Variable(module_of(initializer), name) for name in scan(code, "").stored}
+
+
+def _amend(plan: Plan, problem: Uncopyable | TooLarge, what: str, copied: Collection[str] = ()) -> None:
+    """Change the plan so that it avoids a problem, or raise the error for the user."""
+    if isinstance(problem, Uncopyable):
+        variable = problem.variable
+        reason = problem.reason
+    else:
+        largest, size = problem.sizes.most_common(1)[0]
+        if plan.sends_whole and not (isinstance(largest, Variable) and largest.is_cache):
+            plan.sends_whole = False
+            return
+        if not isinstance(largest, Variable) or largest in plan.left_out:
+            raise too_large(what, size) from None
+        variable = largest
+        reason = f"it has at least {size:,} bytes"
+        can_stay = variable.is_cache or variable in plan.replaced or variable in plan.direct
+        if not can_stay and not can_run_again(variable, plan):
+            raise too_large(f"{variable}, which {what} uses,", size) from None
+    if variable in plan.direct:
+        plan.direct.remove(variable)
+        plan.by_protocol.add(variable)
+        return
+    if variable in plan.left_out:
+        raise CannotTravel(str(variable), reason, "create that object inside the function", "") from None
+    plan.left_out[variable] = reason
+    if not variable.is_cache and variable.module not in copied and can_run_again(variable, plan):
+        plan.again.setdefault(variable.module, f"{variable} cannot be copied ({reason})")
+        package = variable.module.partition(".")[0]
+        modules = [module for module in plan.again if module.partition(".")[0] == package]
+        if not copied and (variable.name == "*" or len(modules) > MODULES_AGAIN_MAX):
+            plan.libraries[package] = plan.again[modules[0]]
+            for module in modules:
+                del plan.again[module]

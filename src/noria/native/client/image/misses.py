@@ -1,0 +1,99 @@
+"""Raise or warn of what a call has missed. The list is a miner's text, which only chooses the message."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+from noria.client.files.errors import FileNotSent
+from noria.native.client.image.build import Builder
+from noria.native.client.image.origins import SCRIPT, Way, namespace
+from noria.native.client.image.walk import UNNAMED
+from noria.native.client.imports import read_quietly
+from noria.native.client.reports import Miss
+from noria.native.kit import misses
+from noria.native.kit.references import moved
+from noria.work.capture.origins import CannotTravel
+
+NOT_NAMED: Final = "no code of the call names it"
+
+
+def check_misses(missed: Sequence[Miss], builder: Builder, function: str, *, has_raised: bool) -> None:
+    """Warn of the misses that may have changed a call's result.
+
+    Raises
+    ------
+    CannotTravel
+        If the call has used a hole, or has probably failed for lack of something.
+    """
+    reruns: set[str] = set()
+    for kind, name, reason in missed:
+        module, _, variable = name.rpartition(".")
+        if kind == misses.HOLE:
+            remedy = _naming(name) if reason == UNNAMED else "create it in the function or in initializer="
+            raise CannotTravel(name, reason, remedy, function)
+        if kind == misses.BROKEN:
+            package = name.partition(".")[0] if name and not name.startswith(SCRIPT) else "package"
+            remedy = f"let calls import its module with fresh=[{package!r}]"
+            raise CannotTravel(name or "the image", f"a jail cannot rebuild it ({reason})", remedy, function)
+        if kind == misses.ATTRIBUTE and variable in namespace(sys.modules.get(module)):
+            if has_raised:
+                raise CannotTravel(name, NOT_NAMED, _naming(name), function)
+            builder.notices.warn(
+                f"a call looked for {name}, which was not sent because {NOT_NAMED}: {_naming(name)}"
+            )
+        elif kind == misses.RUN_AGAIN and (rerun := name if name in sys.modules else module) not in reruns:
+            reruns.add(rerun)
+            builder.notices.warn(
+                f"{name} was not sent because {NOT_NAMED}, so a call ran its module again, and may miss what "
+                f"your program has changed in it: {_naming(name)}"
+            )
+        elif kind == misses.STATEMENT:
+            builder.notices.warn(
+                f"a call could not repeat how {name} changes a library ({reason}): use initializer="
+            )
+        elif kind == misses.MODULE and not has_raised and _is_own_module(name, builder):
+            builder.notices.warn(
+                f"a call could not import {name}, because code computes its name: {_naming(name)}"
+            )
+        elif kind == misses.VARIABLE:
+            builder.notices.warn_of_variable(name)
+
+
+def check_lookups(patterns: Sequence[str], left: Sequence[str], builder: Builder) -> None:
+    """Warn if a call has looked in a package's folder for one of the files that were `left` behind."""
+    for pattern in patterns if left else ():
+        if pattern.startswith(moved("/")):
+            wanted = pattern.removeprefix(moved(""))
+            if file := next((one for one in left if _matches(one, wanted)), None):
+                remedy = "name its package in packages=, or pass it as a Path argument"
+                message = f"a call looks for {file!r}, which stays on this machine: {remedy}"
+                builder.notices.warn(message, FileNotSent)
+
+
+def _matches(file: str, pattern: str) -> bool:
+    """Whether a glob pattern matches a file, or a folder above it."""
+    if "**" in pattern:
+        return fnmatchcase(file, pattern.replace("**/", "*"))
+    parts = pattern.split("/")
+    names = file.split("/")
+    return len(names) >= len(parts) and all(map(fnmatchcase, names, parts))
+
+
+def _naming(name: str) -> str:
+    """Say how to send something that no code names."""
+    package = name.partition(".")[0]
+    return "name it in the function" if package == SCRIPT else f"pass packages=[{package!r}]"
+
+
+def _is_own_module(name: str, builder: Builder) -> bool:
+    if not all(map(str.isidentifier, name.split("."))) or builder.origins.way(name) in (
+        Way.LIBRARY,
+        Way.NORIA,
+    ):
+        return False
+    text = read_quietly(name)
+    # Any folder beside the script would pass for a package.
+    return name in sys.modules or (text is not None and bool(text.source.text))

@@ -1,0 +1,63 @@
+"""Tell the user, once for each executor, what stays behind."""
+
+from __future__ import annotations
+
+import os
+import re
+import warnings
+from collections.abc import Collection
+from typing import Final
+
+from noria.native.client import imports
+from noria.native.client.image.plan import Plan, Reach
+from noria.native.client.image.statements import Statement
+from noria.work.capture.origins import CannotTravel
+from noria.work.results.notices import SandboxWarning
+
+JAILS_OWN: Final = re.compile(r"_|HOME|PATH|PYTHONPATH|TMPDIR|LANG|\w+_THREADS")
+WARNINGS_MAX: Final = 4096
+
+
+class Notices:
+    """Gives each warning once. Calls have the environment variables `given`."""
+
+    def __init__(self, given: Collection[str] = ()) -> None:
+        self._given = given
+        self._warned: set[str] = set()
+
+    def warn(self, message: str, category: type[Warning] = SandboxWarning) -> None:
+        """Warn that a call may differ from the script."""
+        if message not in self._warned and len(self._warned) < WARNINGS_MAX:
+            warnings.warn(message, category, stacklevel=1)
+            self._warned.add(message)
+
+    def warn_of_variable(self, name: str) -> None:
+        """Warn if this process has an environment variable that a call lacks."""
+        if name in os.environ and not JAILS_OWN.fullmatch(name) and name not in self._given:
+            self.warn(f"a call reads ${name}, which it lacks: pass it with env=, or as an argument")
+
+    def warn_of_plan(self, plan: Plan, reach: Reach, statements: list[Statement]) -> None:
+        """Warn of the modules that calls import again, and of the caches and variables that they lack.
+
+        Raises
+        ------
+        CannotTravel
+            If the option ``fresh`` would run other code than this process has loaded.
+        """
+        for module in reach.running:
+            if plan.origins.is_fresh(module) and imports.is_edited(module):
+                reason = "its file was edited after its import, and fresh= imports that file"
+                raise CannotTravel(f"module {module}", reason, "reload the module", "")
+        for module, cause in (plan.again | plan.libraries).items():
+            edited = " Its file was edited after your import, so reload it." * imports.is_edited(module)
+            self.warn(
+                f"{cause}, so calls import {module} again, and may miss what your program has changed in it."
+                f"{edited} Create that value in the function or in initializer=, or pass fresh=[{module!r}]"
+            )
+        for variable, reason in plan.left_out.items():
+            if variable.is_cache:
+                self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
+        if not reach.names.isdisjoint(("environ", "getenv")):
+            # A repeated statement may set the variable.
+            for text in sorted(reach.texts.difference(*(one.uses.texts for one in statements))):
+                self.warn_of_variable(text)

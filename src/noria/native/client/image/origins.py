@@ -1,0 +1,125 @@
+"""Decide how each module reaches a jail: as a copy, as source, or as an installed library."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from enum import Enum
+from types import ModuleType
+from typing import Any, Final
+
+from noria.native.client import kit
+from noria.native.client.requirements import Origin, Packages, places
+from noria.primitives.errors import InvalidOption
+
+SCRIPT: Final = "__main__"
+OF_THE_PROCESS: Final = ("argv", "modules", "path", "stdin", "version_info", "flags", "float_info")
+STANDARD_FOLDER: Final = os.path.dirname(os.__file__)  # noqa: PTH120
+_VARIABLES: Final = vars(ModuleType)["__dict__"].__get__
+
+
+class Way(Enum):
+    """How a module's contents reach a jail."""
+
+    LIBRARY = "library"
+    """The jail has it, the miner installs it, or it travels as an installed package."""
+    COPY = "copy"
+    """It is the user's and loaded, so its variables are copied."""
+    SOURCE = "source"
+    """The jail imports it from its source."""
+    NORIA = "noria"
+    """It is a part of Noria that the kit lacks. Its functions are copied one by one."""
+
+
+class Origins:
+    """The options ``packages`` and ``fresh`` of one executor.
+
+    Raises
+    ------
+    CannotTravel, InvalidOption
+        If an option names something that does not exist.
+    """
+
+    def __init__(self, packages: Iterable[str] = (), fresh: Iterable[str] = ()) -> None:
+        self.packages = Packages(packages)
+        self.fresh = (fresh,) if isinstance(fresh, str) else tuple(fresh)
+        for name in self.fresh:
+            is_name = isinstance(name, str) and all(map(str.isidentifier, name.split(".")))
+            if not is_name or name == SCRIPT or not (name in sys.modules or places(name.partition(".")[0])):
+                raise InvalidOption(
+                    "fresh", f"names modules or packages that you can import, not {name!r:.80}"
+                )
+
+    def way(self, name: str) -> Way:
+        """Return how a module travels, unless it turns out that it cannot be copied."""
+        top = name.partition(".")[0]
+        if name == SCRIPT:
+            return Way.COPY
+        if top == "noria":
+            return Way.LIBRARY if name in kit.MODULES else Way.NORIA
+        if top == "cloudpickle" or (top in sys.stdlib_module_names and not _hides_standard_module(top)):
+            return Way.LIBRARY
+        origin = self.packages.origin(top)
+        if origin is not Origin.OWN:
+            return Way.LIBRARY
+        module = sys.modules.get(name)
+        if self.is_fresh(name) or not issubclass(type(module), ModuleType):
+            return Way.SOURCE
+        file = namespace(module).get("__file__")
+        return Way.COPY if not isinstance(file, str) or file.endswith((".py", ".pyc")) else Way.SOURCE
+
+    def is_fresh(self, name: str) -> bool:
+        """Return whether the option ``fresh`` covers a module."""
+        return any(name == one or name.startswith(f"{one}.") for one in self.fresh)
+
+
+def namespace(module: Any) -> dict[str, Any]:
+    """Return a module's variables without waking a lazy module; none for any other object."""
+    if not issubclass(type(module), ModuleType):
+        return {}
+    variables: dict[str, Any] = _VARIABLES(module)
+    return variables
+
+
+def module_of(value: Any) -> str:
+    """Return the name of the module that defines a function or class; nothing if it has none."""
+    name = getattr(value, "__module__", None)
+    return name if type(name) is str else ""
+
+
+def is_global(value: Any) -> bool:
+    """Return whether `pickle` could find an object by its name."""
+    with suppress(Exception):
+        found = sys.modules[value.__module__]
+        for part in (getattr(value, "__qualname__", None) or value.__name__).split("."):
+            found = getattr(found, part)
+        return found is value
+    return False
+
+
+def library_name(value: object, origins: Origins) -> str:
+    """Return the name, for `pkgutil.resolve_name`, of an object that is a global of its class's library."""
+    for name in OF_THE_PROCESS:
+        if value is getattr(sys, name):
+            return f"sys:{name}"
+    module = module_of(type(value))
+    if (
+        module.partition(".")[0] in sys.stdlib_module_names
+        or origins.way(module or SCRIPT) is not Way.LIBRARY
+    ):
+        return ""
+    for place in (module, module.rpartition(".")[0], module.partition(".")[0]):
+        for name, one in list(namespace(sys.modules.get(place)).items()):
+            if one is value:
+                return f"{place}:{name}"
+    return ""
+
+
+def _hides_standard_module(top: str) -> bool:
+    """Whether a file of the user, such as ``statistics.py``, has taken the place of a standard module."""
+    file = namespace(sys.modules.get(top)).get("__file__")
+    if not isinstance(file, str) or not file.endswith(".py"):
+        return False
+    return not file.startswith(STANDARD_FOLDER) and "-packages/" not in file

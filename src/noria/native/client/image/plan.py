@@ -1,0 +1,164 @@
+"""The decisions behind one image, and what its layers have reached so far."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from dataclasses import dataclass, field, fields
+from typing import Any, NamedTuple
+
+from noria.native.client.image.origins import Origins, Way
+from noria.native.client.image.reducers import Notes
+from noria.native.client.imports import Text
+
+
+class Variable(NamedTuple):
+    """A variable of a module, or the entries of the cache that it holds."""
+
+    module: str
+    name: str
+    is_cache: bool = False
+
+    def __str__(self) -> str:
+        return f"{'the cache of ' * self.is_cache}{self.module}.{self.name}"
+
+
+class Step:
+    """Pickles as a call, which the jail makes while it unpickles."""
+
+    __slots__ = ("reduced",)
+
+    def __init__(self, function: Callable[..., Any], *arguments: object) -> None:
+        self.reduced = function, arguments
+
+
+class Uncopyable(Exception):
+    """A variable holds something that cannot be copied. The image needs another plan."""
+
+    def __init__(self, variable: Variable, reason: str) -> None:
+        super().__init__(variable, reason)
+        self.variable = variable
+        self.reason = reason
+
+
+@dataclass(slots=True)
+class Plan:
+    """What earlier attempts at an image have taught.
+
+    Attributes
+    ----------
+    again
+        The loaded modules that the jail imports again, each with the cause.
+    left_out
+        The variables that stay behind, each with the cause.
+    direct, by_protocol
+        The variables whose objects were copied without their `__reduce__`, and those where that failed.
+    libraries
+        The user's packages that the jail imports like libraries, each with the cause.
+    replaced
+        The variables that the initializer assigns. A call does not miss them.
+    packages
+        The packages that travel with all their modules.
+    computed
+        The dotted names in the call's data, which its code may import.
+    folders
+        The folders of the packages that bring their data. They have another path in the jail.
+    sends_whole
+        Whether a module travels with all its variables if code computes their names.
+    """
+
+    origins: Origins
+    again: dict[str, str] = field(default_factory=dict)
+    left_out: dict[Variable, str] = field(default_factory=dict)
+    direct: set[Variable] = field(default_factory=set)
+    by_protocol: set[Variable] = field(default_factory=set)
+    libraries: dict[str, str] = field(default_factory=dict)
+    replaced: set[Variable] = field(default_factory=set)
+    packages: set[str] = field(default_factory=set)
+    computed: set[str] = field(default_factory=set)
+    folders: tuple[str, ...] = ()
+    sends_whole: bool = True
+    _ways: dict[str, Way] = field(default_factory=dict)
+
+    def way(self, name: str) -> Way:
+        """Return how a module travels."""
+        if name in self.again or (self.libraries and name.partition(".")[0] in self.libraries):
+            return Way.SOURCE
+        if name not in self._ways:
+            self._ways[name] = self.origins.way(name)
+        return self._ways[name]
+
+
+@dataclass(slots=True)
+class Reach:
+    """What the layers of an image hold.
+
+    Attributes
+    ----------
+    code, numbers
+        The functions, classes and markers that keep their identity in arguments and results, and the position
+        of each by its id.
+    homes
+        The step that creates each namespace in the jail, by the namespace's id.
+    copies
+        The names of the modules among these.
+    sent
+        The variables that were sent, each as the id of its namespace and its name.
+    looked_up
+        Each namespace by its id, with the names that the walk has looked for in it.
+    variables
+        The sent variables that belong to a module.
+    values
+        What the variables, closures and defaults hold.
+    held
+        The user's modules that code imports, or refers to as objects.
+    whole
+        Those whose variables code reads by computed names.
+    searched
+        The modules whose functions use `globals` or `eval`.
+    running
+        The modules that the jail may import from their source.
+    libraries
+        The top-level names of the libraries that the call uses.
+    names, texts
+        The names and the string constants of all code.
+    lines
+        The source of the functions, by file and line number.
+    """
+
+    code: list[Any] = field(default_factory=list)
+    numbers: dict[int, int] = field(default_factory=dict)
+    homes: dict[int, Step] = field(default_factory=dict)
+    copies: set[str] = field(default_factory=set)
+    sent: set[tuple[int, str]] = field(default_factory=set)
+    looked_up: dict[int, tuple[dict[str, Any], dict[str, None]]] = field(default_factory=dict)
+    variables: list[Variable] = field(default_factory=list)
+    values: list[object] = field(default_factory=list)
+    classes: list[type] = field(default_factory=list)
+    imports: set[str] = field(default_factory=set)
+    held: set[str] = field(default_factory=set)
+    whole: set[str] = field(default_factory=set)
+    searched: set[str] = field(default_factory=set)
+    running: dict[str, Text] = field(default_factory=dict)
+    libraries: set[str] = field(default_factory=set)
+    names: set[str] = field(default_factory=set)
+    texts: set[str] = field(default_factory=set)
+    lines: dict[str, dict[int, str]] = field(default_factory=dict)
+    notes: Notes = field(default_factory=Notes)
+
+    def fork(self) -> Reach:
+        """Return a copy, to which further layers can add."""
+        other = Reach(*(copy.copy(getattr(self, one.name)) for one in fields(self)))
+        other.lines = {file: dict(lines) for file, lines in self.lines.items()}
+        other.looked_up = {
+            key: (variables, dict(names)) for key, (variables, names) in self.looked_up.items()
+        }
+        other.notes = Notes()
+        other.notes.add(self.notes)
+        return other
+
+    def number(self, value: object) -> None:
+        """Give an object the next position in `code`, unless it has one."""
+        if id(value) not in self.numbers:
+            self.numbers[id(value)] = len(self.code)
+            self.code.append(value)

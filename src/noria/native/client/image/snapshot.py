@@ -1,0 +1,138 @@
+"""Tell cheaply that the state behind an image has not changed, so that the next call can use it again."""
+
+from __future__ import annotations
+
+import abc
+import io
+import operator
+import os
+import pickle
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib.machinery import ModuleSpec
+from types import CodeType, FunctionType, GetSetDescriptorType, MemberDescriptorType, ModuleType
+from typing import Any, Final
+
+from noria.native.client.image import instances, reducers
+from noria.native.client.image.origins import SCRIPT, Way, module_of
+from noria.native.client.image.plan import Plan, Reach
+from noria.native.client.image.reducers import CACHED, Notes
+from noria.native.client.image.sink import Sink
+from noria.native.client.image.walk import is_light
+from noria.native.client.pickling import CODE
+
+DATA_BYTES_MAX: Final = 1 << 20
+"""With more data, comparing it takes about as long as a new image."""
+ABSENT: Final = object()
+FIXED: Final = (
+    object,
+    CodeType,
+    ModuleSpec,
+    GetSetDescriptorType,
+    MemberDescriptorType,
+    type(vars(abc.ABC)["_abc_impl"]),
+)
+"""Objects whose identity says all."""
+_OF_A_FUNCTION: Final = operator.attrgetter(
+    "__code__", "__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__", "__doc__"
+)
+_OF_A_CLASS: Final = operator.attrgetter("__bases__", "__class__")
+
+
+class Snapshot:
+    """Every value that the walk for an image has read: code and constants by identity, and data as a pickle.
+
+    Raises
+    ------
+    Exception
+        If some data has no pickle, or is too large.
+    """
+
+    def __init__(self, plan: Plan, reach: Reach, files: list[str], settings: dict[str, Any]) -> None:
+        self._plan = plan
+        self._reach = reach
+        self._files = files
+        self._functions = [one for one in reach.code if type(one) is FunctionType]
+        self._classes = [one for one in reach.code if issubclass(type(one), type)]
+        self._caches = [one for one in reach.code if type(one) is CACHED]
+        self._parts = self._read()
+        self._data = [part for part in self._parts if not is_light(part) and type(part) not in FIXED]
+        self._facts = self._read_facts(settings)
+
+    def is_current(self, settings: dict[str, Any]) -> bool:
+        """Return whether a new image would be equal."""
+        with suppress(Exception):
+            parts = self._read()
+            is_same = len(parts) == len(self._parts) and all(map(operator.is_, parts, self._parts))
+            return is_same and self._read_facts(settings) == self._facts
+        return False
+
+    def _read(self) -> list[object]:
+        """Return the objects that must keep their identity."""
+        parts: list[object] = []
+        for variables, names in self._reach.looked_up.values():
+            parts.append(variables.get("__spec__"))
+            parts += [variables.get(name, ABSENT) for name in names]
+        for name in self._reach.copies:
+            parts.append(module := sys.modules[name])
+            if name != SCRIPT:
+                parts += vars(module)
+        for function in self._functions:
+            parts += _OF_A_FUNCTION(function)
+            parts += vars(function)
+            parts += vars(function).values()
+            parts += _cell_contents(function) if function.__closure__ else ()
+        for kind in self._classes:
+            parts += _OF_A_CLASS(kind)
+            parts += vars(kind)
+            parts += vars(kind).values()
+            parts += type.__subclasses__(kind)
+        for cached in self._caches:
+            parts += vars(cached).values()
+        return parts
+
+    def _read_facts(self, settings: dict[str, Any]) -> object:
+        """Return what must stay equal."""
+        entries = [reducers.cache_entries(one) for one in self._caches if one.cache_info().currsize]
+        registered = [vars(abc)["_get_dump"](one)[0] for one in self._classes if "_abc_impl" in vars(one)]
+        annotations = [reducers.annotations_of(function) for function in self._functions]
+        data = [self._data, entries, settings]
+        fingerprint = _Fingerprint(self._plan).of(data) if any(data) else []
+        stamps = [(status.st_mtime_ns, status.st_size) for status in map(os.stat, self._files)]
+        return len(sys.modules), stamps, registered, [dict(one) for one in annotations], fingerprint
+
+
+class _Fingerprint(pickle.Pickler):
+    """Pickles data with the ids of the code in it. The image keeps that code alive."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._sink = Sink(DATA_BYTES_MAX, Counter())
+        super().__init__(self._sink, 5)
+        self._plan = plan
+
+    def of(self, data: object) -> list[bytes]:
+        self.dump(data)
+        return self._sink.chunks
+
+    def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if value is int:
+            return NotImplemented
+        if kind is object or issubclass(kind, (*CODE, ModuleType)) or reducers.is_type_variable(value):
+            return int, (id(value),)
+        way = self._plan.way(module_of(kind) or SCRIPT)
+        if way is Way.NORIA or (kind is io.TextIOWrapper and value not in (sys.stdout, sys.stderr)):
+            raise TypeError("its state is elsewhere")
+        direct = instances.reduce_directly(value) if way is Way.COPY else None
+        reduced = direct or reducers.reduce_state(value)
+        return reduced or reducers.reduce_object(value, Notes(), self._plan.origins) or (int, (id(value),))
+
+
+def _cell_contents(function: FunctionType) -> Iterator[object]:
+    for cell in function.__closure__ or ():
+        try:
+            yield cell.cell_contents
+        except ValueError:
+            yield ABSENT

@@ -1,0 +1,77 @@
+"""Collect what a call needs beside its image: source files, data files and installed packages."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from typing import NamedTuple
+
+from noria.native.client import imports
+from noria.native.client.image.origins import Way
+from noria.native.client.image.package_files import DataFiles, Packed, pack_installed
+from noria.native.client.image.plan import Plan, Reach
+from noria.native.client.image.sink import section
+from noria.native.client.requirements import Origin, Requirements
+from noria.native.kit.modules import Sources
+from noria.native.kit.references import PACKAGE, SOURCES
+
+
+class Needs(NamedTuple):
+    """The modules and packages around an image.
+
+    Attributes
+    ----------
+    imported
+        What the modules import that the call's code imports. A call that misses something falls back on it.
+    packed
+        The installed packages that miners cannot install, by their top-level names.
+    own
+        The user's packages that installed ones depend on.
+    """
+
+    imported: imports.Closure
+    requirements: Requirements
+    packed: dict[str, Packed]
+    own: set[str]
+
+
+def needs_of(plan: Plan, reach: Reach) -> Needs:
+    """Follow the imports of an image's modules and libraries."""
+    origins = plan.origins
+    fresh = {name.partition(".")[0] for name in reach.running}.intersection({*origins.fresh, *plan.libraries})
+    whole = [module for package in sorted(fresh) for module in imports.submodules(package)]
+    imported = imports.closure({*reach.held, *reach.running, *whole}, origins)
+    tops = (reach.libraries | imported.libraries) - sys.stdlib_module_names - {"noria", "cloudpickle"}
+    packed: dict[str, Packed] = {}
+    while True:
+        requirements = origins.packages.resolve(tops)
+        found = {top: origins.packages.origin(top) for top in tops | requirements.source_modules}
+        waiting = sorted(
+            top for top, origin in found.items() if origin is Origin.SOURCE and top not in packed
+        )
+        if not waiting:
+            own = {top for top in requirements.source_modules if found[top] is Origin.OWN}
+            return Needs(imported, requirements, packed, own)
+        for top in waiting:
+            packed[top] = pack_installed(top)
+            # Its metadata may not list all that it imports.
+            named = packed[top].imports - sys.stdlib_module_names - {"noria", "cloudpickle"}
+            tops |= {name for name in named if origins.packages.origin(name) is not Origin.OWN}
+
+
+def sections_of(
+    needs: Needs, plan: Plan, reach: Reach, data: DataFiles
+) -> tuple[list[bytes], tuple[str, ...]]:
+    """Return the sections of the payload, and the names of the modules whose source is in them."""
+    texts = needs.imported.texts | reach.running
+    modules = {}
+    for name in sorted(texts):
+        is_spare = name not in reach.running and name in sys.modules and plan.way(name) is Way.COPY
+        modules[name] = texts[name].source._replace(is_spare=is_spare)
+    installed = tuple(name for top in sorted(needs.packed) for name in needs.packed[top].modules)
+    libraries = tuple(dict.fromkeys(needs.imported.loaded_libraries))
+    sources = Sources(modules, data.folders, data.files, libraries, installed)
+    chunks = section(SOURCES, pickle.dumps(sources, 5))
+    for top in sorted(needs.packed):
+        chunks += section(PACKAGE, needs.packed[top].data)
+    return chunks, (*modules, *installed)

@@ -1,0 +1,221 @@
+"""Find the statements by which the top level of the user's modules has configured a library.
+
+A jail imports each library afresh, and runs no loaded module. So it repeats these statements alone.
+"""
+
+from __future__ import annotations
+
+import ast
+import copy
+import logging
+import pkgutil
+import re
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import lru_cache
+from pathlib import Path
+from types import CodeType
+from typing import Any, Final, NamedTuple
+
+from noria.native.client import imports
+from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
+from noria.native.client.image.plan import Plan, Reach, Step
+from noria.native.client.image.uses import Uses, scan
+from noria.native.client.image.walk import Put, Walk, is_light
+from noria.native.client.pickling import CODE
+from noria.native.kit import rebuild, settings
+from noria.work.capture.library_changes import (
+    MUTATORS,
+    SETTERS,
+    written_changes,
+)
+
+NEVER_REPEATED: Final = re.compile(
+    r".*seed\w*|(os(?!\.environ)|sys(?!\.set)|multiprocessing|threading|atexit|signal|decimal)\..*|.*\.setLevel"
+)
+"""Each call has its own seeds and its own process, and `libraries.settings_of` carries the rest."""
+OF_THE_PROCESS: Final = re.compile(
+    r"logging\.(basicConfig|captureWarnings|addLevelName|config\..*|.*\.(addHandler|addFilter|propagate))"
+    r"|warnings\.\w*filter\w*|os\.environ.*|copyreg\..*"
+)
+OUTPUT: Final = re.compile(
+    r"save|dump|show|plot|figure|close|to_|write|print|download|load|log|info|debug|warn|error|main|run|start"
+)
+"""The names of functions that do something, and leave their library as it is."""
+
+
+class Statement(NamedTuple):
+    """A statement of a module's top level, without its parts that do not change a library."""
+
+    module: str
+    code: CodeType
+    uses: Uses
+    line: int
+    last_line: int
+
+    @property
+    def label(self) -> str:
+        """Its place, for messages."""
+        return f"{Path(self.code.co_filename).name}:{self.line}"
+
+    def queue(self, walk: Walk) -> None:
+        """Send what it names. `repeat` follows in a later stage."""
+        # The names of a call's code tell which changes it makes itself.
+        walk.follow_code(replace(self.uses, names=set()), namespace(sys.modules[self.module]))
+
+    def repeat(self, walk: Walk) -> None:
+        """Let the jail run it."""
+        variables = namespace(sys.modules[self.module])
+        # A variable may hold a copy of the library's object.
+        names = {
+            chain.root: library_name(variables.get(chain.root), walk.plan.origins)
+            for chain in self.uses.globals
+        }
+        values = {root: Step(pkgutil.resolve_name, name) for root, name in names.items() if name}
+        step = Step(rebuild.repeat, walk.home(variables), self.code, values, self.label)
+        walk.data_steps.append(Put(None, step))
+
+
+def statements_of(plan: Plan, reach: Reach, imported: imports.Closure) -> list[Statement]:
+    """Return the statements to repeat, in the order of the imports.
+
+    The modules in `imported` are those that the call's code imports, so all their configuration counts. Of
+    the others, only that counts whose name says that it sets something in a library of the call.
+    """
+    changes = written_changes(reach.libraries)
+    others = (one.home.__name__ for one in changes if "register" not in one.path[-1])
+    names = {*reach.copies, *imported.texts, *others} - {SCRIPT}
+    modules = [name for name in sorted(names) if plan.way(name) is Way.COPY]
+    found = {}
+    for name in modules:
+        text = imported.texts.get(name) or imports.read_quietly(name)
+        if text is not None and _candidates(text.tree):
+            chooser = _Chooser(name, plan, None if name in imported.texts else reach.libraries)
+            found[name] = [_compiled(name, text, node) for node in chooser.kept(_candidates(text.tree))]
+    order = [name for name in sys.modules.copy() if name in found] if len(found) > 1 else found
+    return [statement for name in order for statement in found[name]]
+
+
+@lru_cache(maxsize=1024)
+def _candidates(tree: ast.Module) -> list[ast.stmt]:
+    def may_count(node: ast.stmt) -> bool:
+        inner = (one for one in ast.iter_child_nodes(node) if isinstance(one, ast.stmt))
+        return any(_targets(node)) or (
+            isinstance(node, ast.If | ast.For | ast.Try) and any(map(may_count, inner))
+        )
+
+    return list(filter(may_count, tree.body))
+
+
+def _compiled(module: str, text: imports.Text, node: ast.stmt) -> Statement:
+    package = str(namespace(sys.modules[module]).get("__package__") or "")
+    tree = ast.fix_missing_locations(ast.Module([node], []))
+    code, uses = _compiled_text(ast.unparse(tree), text.source.file, package)
+    return Statement(module, code, uses, node.lineno, node.end_lineno or node.lineno)
+
+
+@lru_cache(maxsize=1024)
+def _compiled_text(text: str, file: str, package: str) -> tuple[CodeType, Uses]:
+    code = compile(text, file, "exec", dont_inherit=True)
+    return code, scan(code, package)
+
+
+def _targets(node: ast.stmt) -> Iterator[ast.expr]:
+    """Yield what a statement calls or changes."""
+    match node:
+        case ast.Expr(ast.Call() as call):
+            yield call
+        case ast.Assign([ast.Subscript() | ast.Attribute() as target]):
+            yield target
+        case ast.FunctionDef(decorator_list=decorators) | ast.ClassDef(decorator_list=decorators):
+            yield from (one for one in decorators if "register" in _path(one)[-1])
+
+
+def _path(node: ast.expr) -> list[str]:
+    """Return the names in an expression such as ``logging.getLogger().addHandler(handler)``."""
+    match node:
+        case ast.Attribute(value, name):
+            return [*_path(value), name]
+        case ast.Call(value) | ast.Subscript(value):
+            return _path(value)
+        case ast.Name(name):
+            return [name]
+    return [""]
+
+
+class _Chooser:
+    """Keeps the statements of one module that change `libraries`; any library if that is None."""
+
+    def __init__(self, module: str, plan: Plan, libraries: set[str] | None) -> None:
+        self._variables = namespace(sys.modules[module])
+        self._plan = plan
+        self._libraries = libraries
+
+    def kept(self, nodes: list[ast.stmt]) -> list[ast.stmt]:
+        return [one for node in nodes for one in self._kept(node)]
+
+    def _kept(self, node: ast.stmt) -> Iterator[ast.stmt]:
+        if isinstance(node, ast.If | ast.For | ast.Try):
+            block = copy.copy(node)
+            body = self.kept(node.body)
+            block.orelse = self.kept(node.orelse)
+            if body or block.orelse:
+                block.body = body or [ast.Pass()]
+                if isinstance(block, ast.Try):
+                    block.handlers = [
+                        ast.ExceptHandler(one.type, None, [ast.Pass()]) for one in block.handlers
+                    ]
+                    block.finalbody = [ast.Pass()]
+                yield block
+            return
+        for target in filter(self._changes_library, _targets(node)):
+            if isinstance(node, ast.FunctionDef | ast.ClassDef):
+                call = ast.Expr(ast.Call(target, [ast.Name(node.name, ast.Load())], []))
+                call.lineno = target.lineno
+                call.end_lineno = node.lineno
+                yield call
+            else:
+                yield node
+
+    def _changes_library(self, target: ast.expr) -> bool:
+        root, *rest = _path(target)
+        start = self._library_name(self._variables.get(root))
+        name = ".".join((start, *rest))
+        top = name.partition(".")[0]
+        if not start or NEVER_REPEATED.fullmatch(name) or name in settings.PAIRS:
+            return False
+        if OF_THE_PROCESS.fullmatch(name):
+            return self._libraries is None
+        if self._libraries is not None and top not in self._libraries:
+            return False
+        if isinstance(target, ast.Subscript):
+            return True
+        if isinstance(target, ast.Attribute) and "register" not in target.attr:
+            # `libraries.settings_of` carries the value of a plain dotted name.
+            return not re.fullmatch(r"[\w.]+", ast.unparse(target))
+        last = name.rpartition(".")[2]
+        if re.fullmatch(SETTERS, last) or (re.fullmatch(MUTATORS, last) and name.count(".") > 1):
+            return True
+        if self._libraries is not None or top in sys.stdlib_module_names or OUTPUT.search(last):
+            return False
+        # The call may change its arguments, which the image holds in their changed state.
+        names = (one.id for one in ast.walk(target) if isinstance(one, ast.Name) and one.id != root)
+        return all(is_light(self._variables.get(name)) for name in names)
+
+    def _library_name(self, value: Any) -> str:
+        """Return the dotted name of a module, function, class or object of a library; otherwise nothing."""
+        if issubclass(type(value), logging.Logger):
+            return "logging.Logger"
+        if variables := namespace(value):
+            name = str(variables.get("__name__"))
+            return name if self._plan.way(name) is Way.LIBRARY else ""
+        if issubclass(type(value), CODE):
+            is_library = self._plan.way(module_of(value) or SCRIPT) is Way.LIBRARY
+            return f"{value.__module__}.{value.__qualname__}" if is_library else ""
+        return library_name(value, self._plan.origins).replace(":", ".")
+
+
+def top_level_calls(text: imports.Text) -> set[str]:
+    """Return the names of the functions that a module's top level calls for their effects."""
+    return {_path(target)[-1] for node in _candidates(text.tree) for target in _targets(node)}

@@ -1,0 +1,398 @@
+"""Follow the names in the user's code to the variables and modules that a call needs.
+
+A guess here decides only what is sent, never what a value is. The jail notes whatever a call misses.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import pickle
+import re
+import sys
+from collections import deque
+from contextlib import suppress
+from pathlib import PurePath
+from types import BuiltinFunctionType, FunctionType, ModuleType, NoneType, SimpleNamespace
+from typing import Any, Final, NamedTuple
+
+from noria.native.client import imports
+from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
+from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
+from noria.native.client.image.reducers import is_type_variable
+from noria.native.client.image.uses import Chain, Uses
+from noria.native.client.pickling import CODE
+from noria.native.kit import copies, misses, rebuild
+
+NUMBERS: Final = (NoneType, bool, int, float, complex)
+ATOMS: Final = frozenset({*NUMBERS, str, bytes})
+DESCRIPTORS: Final = (property, classmethod, staticmethod)
+BASICS: Final = ("__name__", "__package__", "__file__", "__doc__")
+OF_THE_IMPORT: Final = frozenset(
+    {*BASICS, "__path__", "__spec__", "__loader__", "__cached__", "__builtins__", "__warningregistry__"}
+    | {"__annotations__", "__annotate__", "__conditional_annotations__"}
+)
+SEARCHES: Final = frozenset({"globals", "eval", "exec"})
+IMPORTERS: Final = frozenset({"import_module", "__import__", "resolve_name", "run_module", "modules"})
+"""The names with which code finds a module by a text."""
+EVALUATORS: Final = frozenset({"query", "eval", "evaluate"})
+"""The functions of pandas and numexpr that read their caller's globals."""
+IDENTIFIERS: Final = re.compile(r"[^\W\d]\w*(?:\.[^\W\d]\w*)*")
+SECRET: Final = re.compile(r"key|token|secret|passw|credential", re.IGNORECASE)
+UNNAMED: Final = "code computes its name, and only functions, classes and numbers travel for that"
+NOWHERE: Final = SimpleNamespace(write=lambda _: None)
+
+
+class Put(NamedTuple):
+    """A step that gives `owner` its value, or a part of it. It has no owner in a call's own function."""
+
+    owner: Variable | None
+    step: Step
+    is_variable: bool = False
+
+
+class Walk:
+    """Queues the steps of one layer.
+
+    Attributes
+    ----------
+    owner
+        The variable whose value is being pickled.
+    code_steps, attribute_steps, data_steps
+        What waits to be pickled. Data goes last, so that its `__hash__` and `__setstate__` work.
+    roots
+        What the call's function and arguments refer to.
+    is_preparing
+        Whether the steps precede the import of the modules that run again.
+    """
+
+    def __init__(self, plan: Plan, reach: Reach) -> None:
+        self.plan = plan
+        self.reach = reach
+        self.owner: Variable | None = None
+        self.code_steps: list[Put] = []
+        self.attribute_steps: deque[Put] = deque()
+        self.data_steps: list[Put] = []
+        self.roots: list[object] = []
+        self.is_preparing = False
+        self._ways: dict[int, tuple[object, Way | None]] = {}
+
+    def put(self, owner: Variable | None, step: Step, value: object, *, is_variable: bool = False) -> None:
+        """Queue a step that carries `value`."""
+        steps = self.data_steps if is_variable else self.attribute_steps
+        (self.code_steps if is_light(value) else steps).append(Put(owner, step, is_variable))
+
+    # ------------------------------------------------------------ namespaces
+
+    def home(self, variables: dict[str, Any]) -> Step:
+        """Return the step that gives the module with these variables."""
+        if id(variables) not in self.reach.homes:
+            self.reach.homes[id(variables)] = self._new_home(variables)
+        return self.reach.homes[id(variables)]
+
+    def way(self, variables: dict[str, Any]) -> Way | None:
+        """Return how a namespace travels; None if it is not that of a loaded module."""
+        if id(variables) not in self._ways:
+            name = variables.get("__name__")
+            is_loaded = type(name) is str and namespace(sys.modules.get(name)) is variables
+            way = self.plan.way(str(name)) if is_loaded else None
+            self._ways[id(variables)] = variables, None if way is Way.NORIA else way
+        return self._ways[id(variables)][1]
+
+    def _new_home(self, variables: dict[str, Any]) -> Step:
+        name = str(variables.get("__name__"))
+        way = self.way(variables)
+        if way is Way.LIBRARY or way is Way.SOURCE:
+            self.by_name(name)
+            return Step(importlib.import_module, name)
+        basics: dict[str, object] = {key: variables[key] for key in BASICS if type(variables.get(key)) is str}
+        basics["__name__"] = name
+        if way is None:
+            return Step(copies.make_copy, basics, "", False, None)
+        if type(sys.modules[name]) is not ModuleType and name != SCRIPT and imports.read_quietly(name):
+            raise Uncopyable(Variable(name, "__class__"), "the module has a class of its own")
+        self.reach.copies.add(name)
+        if "__path__" in variables:
+            basics["__path__"] = list(variables["__path__"])
+        names = "" if name == SCRIPT else " ".join(key for key in variables if key not in OF_THE_IMPORT)
+        return Step(copies.make_copy, basics, names, True, *self._parent(name))
+
+    def _parent(self, name: str) -> tuple[Step | None, bool]:
+        """Return the copy of the package around a module, and whether the module is one of its variables."""
+        parent, _, child = name.rpartition(".")
+        variables = namespace(sys.modules.get(parent))
+        if self.way(variables) is Way.COPY:
+            return self.home(variables), variables.get(child) is sys.modules[name]
+        if variables:
+            self.follow_import(parent)
+        return None, False
+
+    def by_name(self, module: str) -> None:
+        """Note that the pickle imports a module."""
+        if self.is_preparing and module in self.plan.again and self.owner is not None:
+            raise Uncopyable(self.owner, f"it refers to {module}, which is imported again and needs it")
+        self.follow_import(module)
+
+    def in_place_of(self, value: object) -> object:
+        """Return what pickles as a value, but does not count as a use of all of a module's variables."""
+        variables = namespace(value)
+        if not variables or self.way(variables) is None:
+            return value
+        if self.way(variables) is not Way.LIBRARY:
+            self.reach.held.add(variables["__name__"])
+        return self.home(variables)
+
+    # ------------------------------------------------------------ variables
+
+    def variable(self, variables: dict[str, Any], name: str) -> None:
+        """Send a variable, unless it was sent or the jail has its own."""
+        self.reach.looked_up.setdefault(id(variables), (variables, {}))[1][name] = None
+        if (id(variables), name) in self.reach.sent or name not in variables or name in OF_THE_IMPORT:
+            return
+        way = self.way(variables)
+        variable = Variable(str(variables.get("__name__")), name)
+        if way is Way.LIBRARY or (way is Way.SOURCE and variable.module not in self.plan.again):
+            return
+        if way is Way.SOURCE and self.is_preparing:
+            return
+        self.reach.sent.add((id(variables), name))
+        if way is not None:
+            self.reach.variables.append(variable)
+        value = variables[name]
+        if way is Way.SOURCE:
+            self._update(variables, variable, value)
+            return
+        owner = variable if way is Way.COPY or variable.module == SCRIPT else self.owner
+        if variable in self.plan.left_out:
+            value = Step(misses.Hole, str(variable), self.plan.left_out[variable])
+        else:
+            self.note_value(value)
+        sent = self._library_object(value) or self.in_place_of(value)
+        self.put(owner, Step(copies.put_variable, self.home(variables), name, sent), value, is_variable=True)
+
+    def note_value(self, value: object) -> None:
+        """Note what a variable, a closure or a default holds."""
+        self.reach.values.append(value)
+        if issubclass(type(value), PurePath) or (type(value) is str and value[:1] == "/"):
+            self.reach.notes.paths.add(str(value))
+
+    def _library_object(self, value: object) -> Step | None:
+        """Return the step for a library's own object, such as ``rcParams``, that the user has imported."""
+        if is_light(value) or not (name := library_name(value, self.plan.origins)):
+            return None
+        self.follow_import(name.partition(":")[0])
+        return Step(
+            rebuild.library_object,
+            name,
+            [value] if not name.startswith("sys:") and _has_pickle(value) else [],
+        )
+
+    def _update(self, variables: dict[str, Any], variable: Variable, value: Any) -> None:
+        """Carry plain changes into a module that is imported again."""
+        if variable in self.plan.left_out or namespace(value):
+            return
+        home = self.home(variables)
+        if not issubclass(type(value), CODE):
+            if _has_pickle(value):
+                self.note_value(value)
+                self.data_steps.append(Put(variable, Step(rebuild.update, home, variable.name, value)))
+        elif module_of(value) != variable.module:
+            self.data_steps.append(Put(variable, Step(rebuild.update, home, variable.name, value)))
+        elif issubclass(type(value), type):
+            for name, member in vars(value).items():
+                if (
+                    name[:1] != "_"
+                    and type(member) in (*ATOMS, list, tuple, dict, set)
+                    and _has_pickle(member)
+                ):
+                    self.data_steps.append(Put(variable, Step(rebuild.update, value, name, member)))
+
+    def whole(self, variables: dict[str, Any]) -> None:
+        """Send a module whose variables code reads by computed names, with its loaded submodules."""
+        name = str(variables.get("__name__"))
+        way = self.way(variables)
+        if way is Way.LIBRARY or (way is not None and name in self.reach.whole):
+            return
+        if way is not None:
+            self.reach.whole.add(name)
+        if way is Way.COPY:
+            self.code_steps.append(Put(self.owner, self.home(variables)))
+        for key, value in list(variables.items()) if self.plan.sends_whole else ():
+            if self._travels_unnamed(name, key, value):
+                self.variable(variables, key)
+                if namespace(value).get("__name__") == f"{name}.{key}":
+                    self.whole(namespace(value))
+
+    def _travels_unnamed(self, module: str, name: str, value: object) -> bool:
+        if module == SCRIPT:
+            # A script's and a notebook's variables are mostly unrelated to the call, and may be secret.
+            is_wanted = issubclass(type(value), (*CODE, *NUMBERS, ModuleType))
+            return is_wanted and not name.startswith("_")
+        if type(value) is not str or not value:
+            return True
+        return not any(value == os.environ[key] for key in os.environ if SECRET.search(key))
+
+    def mark_the_rest(self) -> None:
+        """Put a hole in the place of each variable that `globals` would show, and that was not sent."""
+        for module in sorted(self.reach.searched | (self.reach.whole & {SCRIPT})):
+            variables = namespace(sys.modules[module])
+            for name in list(variables):
+                if (id(variables), name) not in self.reach.sent and name not in OF_THE_IMPORT:
+                    hole = Step(misses.Hole, f"{module}.{name}", UNNAMED)
+                    step = Step(copies.put_variable, self.home(variables), name, hole)
+                    self.code_steps.append(Put(None, step))
+
+    # ------------------------------------------------------------ code
+
+    def follow_code(self, uses: Uses, variables: dict[str, Any]) -> None:
+        """Send what some code uses, whose globals are `variables`."""
+        self._follow_imports(uses)
+        for chain in uses.globals:
+            self.follow_global(variables, chain)
+        for name in uses.stored:
+            self.variable(variables, name)
+        is_searching = any(chain.root in SEARCHES and chain.root not in variables for chain in uses.globals)
+        if is_searching or "f_globals" in uses.names:
+            self.whole(variables)
+            if self.way(variables) is Way.COPY:
+                self.reach.searched.add(variables["__name__"])
+        elif {"modules", "__name__"} <= uses.names:
+            self.whole(variables)
+        is_evaluating = not EVALUATORS.isdisjoint(uses.names)
+        for text in sorted(uses.texts):
+            # A tilde marks the formula of a statistical model.
+            if "~" in text or (is_evaluating and ("@" in text or is_searching or "evaluate" in uses.names)):
+                self.follow_text(variables, text)
+
+    def follow_text(self, variables: dict[str, Any], text: str) -> None:
+        """Send the globals that a text names, such as an annotation."""
+        for name in IDENTIFIERS.findall(text):
+            root, *attributes = name.split(".")
+            self.follow_global(variables, Chain(root, tuple(attributes), False))
+
+    def follow_global(self, variables: dict[str, Any], chain: Chain) -> None:
+        """Send the variables along a dotted name that starts at a global."""
+        self.variable(variables, chain.root)
+        self.follow_chain(variables.get(chain.root), chain, imports_libraries=True)
+
+    def follow_chain(self, start: object, chain: Chain, *, imports_libraries: bool = False) -> None:
+        """Send the variables along a dotted name, if `start` is a module."""
+        variables = namespace(start)
+        for name in chain.attributes:
+            if not variables:
+                return
+            inner = f"{variables.get('__name__')}.{name}"
+            if self.way(variables) is not Way.LIBRARY:
+                self.variable(variables, name if name in variables else "__getattr__")
+            elif imports_libraries and inner in sys.modules:
+                # `scipy.optimize` may rely on an import that some other module has made.
+                self.code_steps.append(Put(self.owner, self.home(namespace(sys.modules[inner]))))
+            variables = namespace(variables.get(name))
+        if variables and chain.escapes and not str(variables.get("__name__")).startswith("noria"):
+            self.whole(variables)
+
+    # ------------------------------------------------------------ imports
+
+    def _follow_imports(self, uses: Uses) -> None:
+        self.reach.names |= uses.names
+        self.reach.texts |= uses.texts
+        for name in uses.imports:
+            self.follow_import(name)
+        for chain in uses.imported:
+            self.follow_chain(sys.modules.get(chain.root), chain)
+        if not IMPORTERS.isdisjoint(uses.names):
+            for text in sorted(uses.texts):
+                self.follow_computed(text)
+
+    def follow_import(self, name: str) -> None:
+        """Make a module importable in the jail, if it exists."""
+        if name in self.reach.imports:
+            return
+        self.reach.imports.add(name)
+        top = name.partition(".")[0]
+        if self.plan.way(top) in (Way.LIBRARY, Way.NORIA):
+            self.reach.libraries.add(top)
+            return
+        for module in imports.with_packages(name):
+            if self.plan.way(module) is Way.COPY:
+                self.code_steps.append(Put(self.owner, self.in_place_of(sys.modules[module])))  # type: ignore[arg-type]
+            elif module not in self.reach.running and (text := imports.read(module)):
+                self._follow_source(module, text)
+
+    def _follow_source(self, module: str, text: imports.Text) -> None:
+        self.reach.running[module] = text
+        self._follow_imports(text.uses)
+        variables = namespace(sys.modules.get(module))
+        if module in self.plan.again:
+            for name in sorted(text.uses.names & variables.keys()):
+                self.variable(variables, name)
+
+    def follow_package(self, package: str) -> None:
+        """Send a module with all its variables, and all modules below it."""
+        if self.plan.way(package) in (Way.LIBRARY, Way.NORIA):
+            self.follow_import(package)
+            return
+        for module in imports.submodules(package):
+            if module == package or self.plan.way(module) is Way.COPY or imports.read_quietly(module):
+                self.follow_import(module)
+                if variables := namespace(sys.modules.get(module)):
+                    self.whole(variables)
+
+    def follow_notes(self) -> None:
+        """Send the modules that the pickled objects name, and the user's classes in returned objects."""
+        notes = self.reach.notes
+        for name in sorted(notes.imports - self.reach.imports):
+            self.follow_import(name)
+        while notes.pickles:
+            content = notes.pickles.pop()
+            for module in content.packages:
+                is_library = self.plan.way(module) is Way.LIBRARY
+                if is_library or module.encode() in content.data:
+                    self.follow_import(module)
+                    variables = {} if is_library else namespace(sys.modules.get(module))
+                    for name in [name for name in variables if name.encode() in content.data]:
+                        self.variable(variables, name)
+
+    def follow_computed(self, text: str) -> None:
+        """Send what a text such as ``lab.models.Net`` or ``lab.models.`` names, if that is the user's."""
+        name = text.replace(":", ".").removesuffix(".")
+        top = name.partition(".")[0]
+        if not IDENTIFIERS.fullmatch(name) or top == SCRIPT or self.plan.way(top) in (Way.LIBRARY, Way.NORIA):
+            return
+        modules = [
+            one for one in imports.with_packages(name) if one in sys.modules or imports.read_quietly(one)
+        ]
+        if not modules:
+            return
+        if text.endswith(".") and modules[-1] == name:
+            self.follow_package(name)
+            return
+        self.follow_import(modules[-1])
+        rest = tuple(name.split(".")[modules[-1].count(".") + 1 :])
+        self.follow_chain(sys.modules.get(modules[-1]), Chain(modules[-1], rest, True))
+
+
+def is_light(value: Any) -> bool:
+    """Return whether a value is rebuilt without running the user's code."""
+    kind = type(value)
+    if kind is tuple:
+        return len(value) <= 64 and all(map(is_light, value))
+    if kind is BuiltinFunctionType:
+        return is_light(value.__self__)
+    if kind in ATOMS or kind in DESCRIPTORS or kind is Step:
+        return True
+    return issubclass(kind, (*CODE, ModuleType)) or is_type_variable(value)
+
+
+def _has_pickle(value: object) -> bool:
+    with suppress(Exception):
+        pickle.Pickler(NOWHERE, 5).dump(value)
+        return True
+    return False
+
+
+def is_ipythons_open(value: FunctionType) -> bool:
+    """Return whether a function is the wrapper of `open` that IPython puts among a notebook's variables."""
+    return vars(value).get("__wrapped__") is open and str(value.__globals__.get("__name__")).startswith(
+        "IPython"
+    )
