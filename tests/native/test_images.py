@@ -132,6 +132,20 @@ def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
 
 
 @pytest.mark.slow
+def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
+    text = """
+        RATE = 1
+        def early(): return 0
+        def late(): return RATE
+        with NativeExecutor.local(1) as executor:
+            results = executor.map(lambda function: function(), [early] * 600 + [late], chunksize=1)
+            RATE = 2
+            assert list(results)[-1] == 1
+    """
+    script(text)
+
+
+@pytest.mark.slow
 def test_an_initializer_runs_once_and_its_changes_stay(script):
     text = """
         import decimal, sqlite3, string, lab

@@ -324,6 +324,7 @@ class NativeExecutor(futures.Executor):
         name, kind, streams, counter = name_of(fn), kind_of(fn), self._streams, self._calls.counter
         target = partial(call_seeded, fn) if streams.is_seeded else fn
         function = self._prepare(target if chunksize else partial(call_apart, call_some, target))
+        function.expect(everything)
         key = streams.next_key(b"map " + name.encode()) if streams.is_seeded else b""
         files = MapFiles(self._files, fn, kind, items if is_lazy else everything)
         counter.expect(len(everything))

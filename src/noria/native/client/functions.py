@@ -8,6 +8,7 @@ import sysconfig
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from typing import Any, Final, Protocol
 
 from noria.client.maps.call_kinds import kind_of
@@ -15,11 +16,11 @@ from noria.client.random_streams import RandomStreams, generator_states
 from noria.native.client import reports
 from noria.native.client.image.build import Builder, Image
 from noria.native.client.image.misses import check_lookups, check_misses
-from noria.native.client.image.origins import Origins
+from noria.native.client.image.origins import Origins, is_global
 from noria.native.client.image.sink import pieces_of, section
 from noria.native.client.kit import packed_kit
+from noria.native.client.pickling import CODE, Parcel, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
-from noria.native.client.pickling import Parcel, too_large
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.kit.calls import call_apart, call_seeded
@@ -94,6 +95,7 @@ class NativeFunction:
         self._streams = streams
         self._builder = packages if isinstance(packages, Builder) else Builder(Origins(packages))
         self._function = Parcel(fn, self.name, self._builder.origins)
+        self._expected: list[Parcel] = []
         self._shared: _Shared | None = None
 
     @property
@@ -101,6 +103,19 @@ class NativeFunction:
         """The objects that are sent with the function."""
         memos = self._function.memo.copy(), self._frozen().image.top.memo.copy()
         return [value for memo in memos for _, value in memo.values() if type(value) not in SCALARS]
+
+    def expect(self, calls: Sequence[tuple[Any, ...]]) -> None:
+        """Let the first call copy the functions and classes among the arguments of these later ones too."""
+        values = list(chain.from_iterable(calls))
+        kinds = set(map(type, values))
+        if not kinds.isdisjoint((list, tuple)):
+            values += [one for value in values if type(value) in (list, tuple) for one in value[:16]]
+            kinds = set(map(type, values))
+        code = {id(kind): kind for kind in kinds}
+        if any(issubclass(kind, CODE) for kind in kinds):
+            code |= {id(one): one for one in values if issubclass(type(one), CODE)}
+        named = sorted(filter(is_global, code.values()), key=lambda one: (one.__module__, one.__qualname__))
+        self._expected = [Parcel(named, f"an argument of {self.name}", self._builder.origins)]
 
     def freeze(self) -> None:
         """Copy the user's modules now, for calls that start later."""
@@ -116,7 +131,7 @@ class NativeFunction:
 
     def _frozen(self, *arguments: Parcel) -> _Shared:
         if self._shared is None:
-            self._shared = self._share(self._builder.build([self._function, *arguments]))
+            self._shared = self._share(self._builder.build([self._function, *arguments, *self._expected]))
         return self._shared
 
     def _share(self, image: Image) -> _Shared:

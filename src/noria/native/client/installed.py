@@ -98,7 +98,7 @@ def providers(top: str) -> list[Installed]:
 def installed_in(folder: str) -> tuple[Installed, ...]:
     """Return the distributions in a folder of the import path."""
     try:
-        return _read_folder(folder, Path(folder).stat().st_mtime_ns)
+        return _read_folder(folder, os.stat(folder).st_mtime_ns)  # noqa: PTH116
     except OSError:
         return ()
 

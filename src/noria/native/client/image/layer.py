@@ -35,7 +35,7 @@ from noria.native.client.image.sink import Sink, TooLarge
 from noria.native.client.image.uses import Uses, scan
 from noria.native.client.image.walk import ATOMS, Put, Walk, is_ipythons_open
 from noria.native.client.pickling import CODE, is_library_code, reason_of
-from noria.native.kit import misses, modules, rebuild, references
+from noria.native.kit import copies, misses, modules, rebuild, references
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import Pickled
 
@@ -48,6 +48,19 @@ CODE_MAX: Final = 3000
 MADE_WITH_A_CLASS: Final = frozenset(
     {"__module__", "__slots__", "__slotnames__", "__annotate_func__", "__annotations_cache__", "__annotate__"}
 )
+HELPERS: Final = frozenset(
+    id(one)
+    for one in (
+        *vars(rebuild).values(),
+        *vars(copies).values(),
+        operator.getitem,
+        marshal.loads,
+        list,
+        importlib.import_module,
+    )
+    if callable(one) and is_global(one)
+)
+"""The ids of what the steps call. Every jail finds these by name."""
 NOT_IN_A_CALL: Final = "a call cannot use Noria itself"
 
 
@@ -208,6 +221,8 @@ class Layer(pickle.Pickler):
             return rebuild.nothing, (value.put.step,)
         if kind is _Later:
             return value.reduce()
+        if id(value) in HELPERS:
+            return NotImplemented
         if issubclass(kind, CODE):
             return self._code(value)
         if kind is CellType:

@@ -43,7 +43,9 @@ class Origins:
     """
 
     def __init__(self, packages: Iterable[str] = (), fresh: Iterable[str] = ()) -> None:
-        self.packages = Packages(packages)
+        names = (packages,) if isinstance(packages, str) else tuple(packages)
+        self.packages = Packages(names)
+        self.has_packages = bool(names)
         self.fresh = (fresh,) if isinstance(fresh, str) else tuple(fresh)
         for name in self.fresh:
             is_name = isinstance(name, str) and all(map(str.isidentifier, name.split(".")))

@@ -43,6 +43,8 @@ def needs_of(plan: Plan, reach: Reach) -> Needs:
     imported = imports.closure({*reach.held, *reach.running, *whole}, origins)
     tops = (reach.libraries | imported.libraries) - sys.stdlib_module_names - {"noria", "cloudpickle"}
     packed: dict[str, Packed] = {}
+    if not tops and not origins.has_packages:
+        return Needs(imported, Requirements(), packed, set())
     while True:
         requirements = origins.packages.resolve(tops)
         found = {top: origins.packages.origin(top) for top in tops | requirements.source_modules}
