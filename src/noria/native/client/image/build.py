@@ -266,9 +266,6 @@ class Builder:
         )
         self._warn_of_libraries(image)
         self.notices.warn_of_plan(plan, reach, statements)
-        for file in data.too_large:
-            limit = f"packages bring at most {package_files.BYTES_MAX >> 20} MiB of data"
-            self.notices.warn(f"{file} stays behind, because {limit}: pass it as a Path argument")
         return image
 
     def _warn_of_libraries(self, image: Image) -> None:

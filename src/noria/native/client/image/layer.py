@@ -38,6 +38,7 @@ from noria.native.client.pickling import CODE, is_library_code, reason_of
 from noria.native.kit import copies, misses, modules, rebuild, references
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import Pickled
+from noria.work.capture.source import cell_name
 
 Stage: TypeAlias = Callable[[Walk], object]
 """Queues some steps. They are complete in the jail before those of the next stage begin."""
@@ -67,6 +68,7 @@ NOT_IN_A_CALL: Final = "a call cannot use Noria itself"
 class _Read(NamedTuple):
     code: CodeType
     package: str
+    file: str
     step: Step
     uses: Uses
     lines: dict[int, str]
@@ -287,7 +289,7 @@ class Layer(pickle.Pickler):
         if walk.way(variables) is not Way.LIBRARY:
             walk.follow_code(read.uses, variables)
             if read.lines:
-                self._reach.lines.setdefault(function.__code__.co_filename, {}).update(read.lines)
+                self._reach.lines.setdefault(read.file, {}).update(read.lines)
         cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
         for name, cell in cells.items():
             with suppress(ValueError):
@@ -487,9 +489,18 @@ def _read(code: CodeType, package: str) -> _Read:
         last = max((end or 0 for _, end, _, _ in code.co_positions()), default=0)
         lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last]
         numbered = dict(enumerate(lines, code.co_firstlineno))
-        step = Step(marshal.loads, marshal.dumps(code))
-        known = _READ[id(code)] = _Read(code, package, step, scan(code, package), numbered)
+        file = cell_name(code.co_filename) or code.co_filename
+        step = Step(marshal.loads, marshal.dumps(_in_file(code, file)))
+        known = _READ[id(code)] = _Read(code, package, file, step, scan(code, package), numbered)
     return known
+
+
+def _in_file(code: CodeType, file: str) -> CodeType:
+    """Return code whose tracebacks show another name for its file."""
+    if code.co_filename == file:
+        return code
+    constants = tuple(_in_file(one, file) if type(one) is CodeType else one for one in code.co_consts)
+    return code.replace(co_filename=file, co_consts=constants)
 
 
 def _in_order_of_creation(steps: list[Put]) -> list[Put]:

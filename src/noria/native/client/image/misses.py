@@ -10,6 +10,7 @@ from typing import Final
 from noria.client.files.errors import FileNotSent
 from noria.native.client.image.build import Builder
 from noria.native.client.image.origins import SCRIPT, Way, namespace
+from noria.native.client.image.package_files import BYTES_MAX
 from noria.native.client.image.walk import UNNAMED
 from noria.native.client.imports import read_quietly
 from noria.native.client.reports import Miss
@@ -68,7 +69,9 @@ def check_lookups(patterns: Sequence[str], left: Sequence[str], builder: Builder
         if pattern.startswith(moved("/")):
             wanted = pattern.removeprefix(moved(""))
             if file := next((one for one in left if _matches(one, wanted)), None):
-                remedy = "name its package in packages=, or pass it as a Path argument"
+                remedy = (
+                    f"packages= sends {BYTES_MAX >> 20} MiB of a package's data, and a Path argument more"
+                )
                 message = f"a call looks for {file!r}, which stays on this machine: {remedy}"
                 builder.notices.warn(message, FileNotSent)
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import io
 import os
 import re
+import stat
 import sys
 import zipfile
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -24,8 +26,9 @@ from noria.work.capture.origins import CannotTravel
 
 BYTES_MAX: Final = 32 << 20
 FILES_MAX: Final = 16_384
-READERS: Final = frozenset({"__file__", "__path__", "resources", "files", "get_data", "resource_filename"})
-"""The names with which code finds the files of its package."""
+PATTERNS_MAX: Final = 16
+RESOURCES: Final = frozenset({"resources", "get_data", "resource_filename"})
+"""The names with which code finds the files of any package."""
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyi", ".pyx", *EXTENSION_SUFFIXES)
 IMPORT: Final = re.compile(rb"^[ \t]*(?:import|from)[ \t]+([A-Za-z_]\w*)", re.MULTILINE)
 
@@ -37,15 +40,12 @@ class DataFiles(NamedTuple):
     ----------
     folders
         The folders of the packages that have some.
-    too_large
-        The files that found no room.
     left
         All files in these folders that stay behind.
     """
 
     folders: tuple[str, ...]
     files: dict[str, bytes]
-    too_large: list[str]
     left: list[str]
 
 
@@ -59,72 +59,77 @@ class Packed(NamedTuple):
 
 def data_files(plan: Plan, reach: Reach) -> DataFiles:
     """Return all data files of the packages that an option names, and of the others those that code names."""
-    is_reading = not READERS.isdisjoint(reach.names)
-    chosen: dict[Path, str] = {}
+    chosen: list[tuple[int, int, str]] = []
+    folders: list[str] = []
+    everything: list[str] = []
+    is_imported = any(
+        name.startswith(("importlib.resources", "importlib_resources")) for name in reach.imports
+    )
+    uses_resources = is_imported or not RESOURCES.isdisjoint(reach.names)
     for package in sorted({name.partition(".")[0] for name in (*reach.copies, *reach.running)}):
+        origins = plan.origins
         is_named = (
-            package in plan.origins.packages.modules
-            or plan.origins.is_fresh(package)
-            or package in plan.libraries
+            package in origins.packages.modules or package in plan.libraries or origins.is_fresh(package)
         )
+        is_reading = package in reach.readers or uses_resources
         if not (is_named or is_reading or reach.notes.paths):
             continue
-        for folder in imports.folders_of(package):
-            inside = [Path(path) for path in reach.notes.paths if f"{path}/".startswith(f"{folder}/")]
+        for folder in map(str, imports.folders_of(package)):
+            inside = {
+                os.path.normpath(path) for path in reach.notes.paths if f"{path}/".startswith(f"{folder}/")
+            }
             if is_named or is_reading or inside:
-                targets = {Path(os.path.normpath(path)) for path in inside} - {folder}
-                for file in _files_in(folder, CODE_SUFFIXES):
-                    if is_named or _is_named(file, folder, reach.texts, targets):
-                        chosen[file] = str(folder)
-    files: dict[str, bytes] = {}
-    too_large = []
+                files = [
+                    file for file in islice(_walk(folder), FILES_MAX) if not file.endswith(CODE_SUFFIXES)
+                ]
+                wanted = files if is_named else _named(files, folder, reach.texts, inside)
+                if found := [entry for file in wanted if (entry := _entry(file))]:
+                    chosen += found
+                    folders.append(folder)
+                    everything += files
+    contents: dict[str, bytes] = {}
     room = BYTES_MAX
-    for file, status in sorted(((file, file.stat()) for file in chosen), key=lambda pair: pair[1].st_size):
-        room -= status.st_size
-        if room < 0:
-            too_large.append(str(file))
-        else:
-            files[str(file)] = _content(file, status.st_mtime_ns, status.st_size)
-    folders = tuple(sorted(set(chosen.values())))
-    everything = (file for folder in folders for file in _everything_in(folder))
-    left = [file for file in islice(everything, FILES_MAX) if file not in files]
-    return DataFiles(folders, files, too_large, left)
+    for size, changed_ns, file in sorted(chosen):
+        room -= size
+        if room >= 0:
+            contents[file] = _content(file, changed_ns, size)
+    return DataFiles(tuple(folders), contents, [file for file in everything if file not in contents])
 
 
-def _everything_in(folder: str) -> Iterator[str]:
-    for current, _, names in os.walk(folder):
-        yield from (f"{current}/{name}" for name in names if not name.endswith(CODE_SUFFIXES))
+def _named(files: list[str], folder: str, texts: set[str], paths: set[str]) -> Iterator[str]:
+    """Yield the files that a text names or matches, and those at or below one of the paths."""
+    names = {text.rstrip("/").rpartition("/")[2] for text in texts}
+    # The start of a name that code completes, such as f"tables/{name}".
+    names |= {text.strip("./").partition("/")[0] for text in texts if "/" in text}
+    names.discard("")
+    patterns = [name for name in names if "*" in name and " " not in name][:PATTERNS_MAX]
+    below = tuple(f"{path}/" for path in paths - {folder})
+    for file in files:
+        parts = file[len(folder) + 1 :].split("/")
+        is_named = not names.isdisjoint([*parts, "." + parts[-1].rpartition(".")[2]])
+        if is_named or f"{file}/".startswith(below) or any(fnmatchcase(parts[-1], one) for one in patterns):
+            yield file
 
 
-def _is_named(file: Path, folder: Path, texts: set[str], targets: set[Path]) -> bool:
-    """Whether a variable points to a file or a folder above it, or a text names or matches one."""
-    if file in targets or not targets.isdisjoint(file.parents):
-        return True
-    parts = file.relative_to(folder).parts
-    for text in texts:
-        last = text.rstrip("/").rpartition("/")[2]
-        if last in parts or (last == file.suffix != "") or ("*" in last and fnmatchcase(file.name, last)):
-            return True
-        # The start of a name that code completes, such as f"tables/{name}".
-        if "/" in text and text.strip("./").partition("/")[0] in parts[:-1]:
-            return True
-    return False
-
-
-def _files_in(folder: Path, skipped: tuple[str, ...]) -> Iterator[Path]:
-    """Yield the readable files below a folder, except hidden ones and links, which may be secret."""
-    for current, folders, names in islice(os.walk(folder), FILES_MAX):
+def _walk(folder: str) -> Iterator[str]:
+    """Yield the files below a folder, except those in hidden folders and caches."""
+    for current, folders, names in os.walk(folder):
         folders[:] = sorted(name for name in folders if name[0] != "." and name != "__pycache__")
-        for name in sorted(names)[:FILES_MAX]:
-            file = Path(current, name)
-            is_wanted = name[0] != "." and not name.endswith(skipped)
-            if is_wanted and file.is_file() and not file.is_symlink() and os.access(file, os.R_OK):
-                yield file
+        yield from (f"{current}/{name}" for name in sorted(names))
+
+
+def _entry(file: str) -> tuple[int, int, str] | None:
+    """Return a readable file's size, time and path. Hidden files and links may be secret, and have none."""
+    with suppress(OSError):
+        status = os.lstat(file)
+        if stat.S_ISREG(status.st_mode) and file.rpartition("/")[2][0] != "." and os.access(file, os.R_OK):
+            return status.st_size, status.st_mtime_ns, file
+    return None
 
 
 @lru_cache(maxsize=256)
-def _content(file: Path, changed_ns: int, size: int) -> bytes:
-    return file.read_bytes()
+def _content(file: str, changed_ns: int, size: int) -> bytes:
+    return Path(file).read_bytes()
 
 
 def pack_installed(top: str) -> Packed:
@@ -151,7 +156,8 @@ def pack_installed(top: str) -> Packed:
 def _packed(top: str, roots: tuple[tuple[Path, int], ...]) -> Packed:
     files: dict[str, bytes] = {}
     for root, _ in roots:
-        found = _files_in(root, (".pyc", *EXTENSION_SUFFIXES)) if root.is_dir() else [root]
+        listed = (file for file in _walk(str(root)) if not file.endswith((".pyc", *EXTENSION_SUFFIXES)))
+        found = map(Path, filter(_entry, listed)) if root.is_dir() else [root]
         files |= {str(file.relative_to(root.parent)): file.read_bytes() for file in found}
         files |= _metadata(top, root.parent)
     sources = [name for name in files if name.endswith(".py") and "tests" not in name.split("/")]

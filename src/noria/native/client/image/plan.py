@@ -116,6 +116,8 @@ class Reach:
         Those whose variables code reads by computed names.
     searched
         The modules whose functions use `globals` or `eval`.
+    readers
+        The packages whose code uses ``__file__`` or ``__path__``.
     running
         The modules that the jail may import from their source.
     libraries
@@ -139,6 +141,7 @@ class Reach:
     held: set[str] = field(default_factory=set)
     whole: set[str] = field(default_factory=set)
     searched: set[str] = field(default_factory=set)
+    readers: set[str] = field(default_factory=set)
     running: dict[str, Text] = field(default_factory=dict)
     libraries: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)

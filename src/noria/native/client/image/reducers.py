@@ -36,6 +36,7 @@ from noria.work.science_guest.libraries import LIBRARIES
 
 CACHED: Final = type(cache(len))
 TYPE_VARIABLES: Final = ("TypeVar", "ParamSpec", "TypeVarTuple", "TypeAliasType")
+MARKERS_MAX: Final = 4096
 DISPATCH: Final = cloudpickle.Pickler.dispatch_table
 
 Reduced = tuple[Any, ...]
@@ -224,6 +225,8 @@ def _name_of_marker(value: object, origins: Origins) -> str:
     kind = type(value)
     if kind is object:
         if id(value) not in _MARKERS:
+            if len(_MARKERS) >= MARKERS_MAX:
+                _MARKERS.clear()
             libraries = (name for name in list(sys.modules) if _holds(name, value))
             library = next((name for name in libraries if origins.way(name) is Way.LIBRARY), "")
             _MARKERS[id(value)] = value, next(_names(library, value), "")

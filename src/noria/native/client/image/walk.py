@@ -32,6 +32,7 @@ OF_THE_IMPORT: Final = frozenset(
     {*BASICS, "__path__", "__spec__", "__loader__", "__cached__", "__builtins__", "__warningregistry__"}
     | {"__annotations__", "__annotate__", "__conditional_annotations__"}
 )
+LOCATIONS: Final = frozenset({"__file__", "__path__"})
 SEARCHES: Final = frozenset({"globals", "eval", "exec"})
 IMPORTERS: Final = frozenset({"import_module", "__import__", "resolve_name", "run_module", "modules"})
 """The names with which code finds a module by a text."""
@@ -246,7 +247,7 @@ class Walk:
 
     def follow_code(self, uses: Uses, variables: dict[str, Any]) -> None:
         """Send what some code uses, whose globals are `variables`."""
-        self._follow_imports(uses)
+        self._follow_imports(uses, str(variables.get("__name__")))
         for chain in uses.globals:
             self.follow_global(variables, chain)
         for name in uses.stored:
@@ -282,6 +283,8 @@ class Walk:
             if not variables:
                 return
             inner = f"{variables.get('__name__')}.{name}"
+            if name in LOCATIONS:
+                self.reach.readers.add(inner.partition(".")[0])
             if self.way(variables) is not Way.LIBRARY:
                 self.variable(variables, name if name in variables else "__getattr__")
             elif imports_libraries and inner in sys.modules:
@@ -293,7 +296,9 @@ class Walk:
 
     # ------------------------------------------------------------ imports
 
-    def _follow_imports(self, uses: Uses) -> None:
+    def _follow_imports(self, uses: Uses, module: str) -> None:
+        if not LOCATIONS.isdisjoint(uses.names):
+            self.reach.readers.add(module.partition(".")[0])
         self.reach.names |= uses.names
         self.reach.texts |= uses.texts
         for name in uses.imports:
@@ -321,7 +326,7 @@ class Walk:
 
     def _follow_source(self, module: str, text: imports.Text) -> None:
         self.reach.running[module] = text
-        self._follow_imports(text.uses)
+        self._follow_imports(text.uses, module)
         variables = namespace(sys.modules.get(module))
         if module in self.plan.again:
             for name in sorted(text.uses.names & variables.keys()):
