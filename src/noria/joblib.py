@@ -15,7 +15,6 @@ The block takes the settings of `Executor`, or ``local=True`` and those of `Loca
 
 from __future__ import annotations
 
-import contextvars
 import functools
 import inspect
 import warnings
@@ -32,6 +31,7 @@ from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
 from noria.native.client.executor import NativeExecutor
 from noria.native.kit import chunks
+from noria.work.capture.state.callers import in_this_context
 from noria.work.results.notices import SandboxWarning
 
 try:
@@ -92,8 +92,6 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         self._failure: Exception | None = None
         self._thread: ThreadPool | None = None
         self._callbacks = ThreadPoolExecutor(1)
-        self._context = contextvars.copy_context()
-        """Callbacks submit the later tasks, which need the caller's settings, such as those of `decimal`."""
 
     @property
     def executor(self) -> Executor | LocalExecutor | NativeExecutor:
@@ -132,7 +130,6 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         """Forget the previous call of a reused `Parallel`, whose tasks may have been different."""
         self._sizer, self._is_aborted, self._failure = batch_sizer(), False, None
         self._callbacks = ThreadPoolExecutor(1, "noria-joblib")
-        self._context = contextvars.copy_context()
 
     def stop_call(self) -> None:
         """End the thread for callbacks."""
@@ -145,14 +142,15 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
     def submit(self, func: Any, callback: Callable[[Future[Chunk]], object]) -> Future[Chunk]:
         """Start a batch. Errors go into the future, because joblib also calls this from callbacks."""
         future = self._run_here(func) if all(map(stays_here, func.items)) else self._send(func)
-        future.add_done_callback(functools.partial(self._report, callback))
+        # The callback submits the next batch, in another thread.
+        future.add_done_callback(functools.partial(self._report, in_this_context(callback)))
         return future
 
     def _report(self, callback: Callable[[Future[Chunk]], object], future: Future[Chunk]) -> None:
         # The callback needs a lock that joblib holds while `submit` waits for room in the executor's queue.
         # On one of the executor's threads, it would keep that queue from ever draining.
         try:
-            self._callbacks.submit(self._context.copy().run, callback, future)
+            self._callbacks.submit(callback, future)
         except RuntimeError:
             # The call is over, or the interpreter is exiting.
             callback(future)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -12,8 +11,10 @@ from typing import Any, Final, TypeVar
 
 from noria.client.dask_graphs import refuse_disk_shuffle
 from noria.client.errors import failure
+from noria.client.files.errors import NeedsOwnUnit
 from noria.client.maps.apart import CALL_APART, share_objects
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.item_state import ItemState
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.warning_filters import CallersFilters
@@ -25,7 +26,6 @@ from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.patch_code import packed_modules
 from noria.work.receipts import Status
-from noria.work.results.notices import SandboxWarning
 from noria.work.results.positions import positions_finisher
 from noria.work.runtimes import SCIENCE
 from noria.work.streams import KeyWriter, may_draw
@@ -94,8 +94,7 @@ class PreparedFunction:
         self._generators = self._states_of(objects)
         self._writers: dict[bytes, KeyWriter] = {}
         self._map_key, self._checked = b"", 0
-        self._items: tuple[list[object], bytes] | None = None
-        """The code in a map's first items, and a hash of the state that it read then."""
+        self._items: ItemState | None = None
 
     @property
     def objects(self) -> list[object]:
@@ -110,8 +109,9 @@ class PreparedFunction:
             with suppress(UnencodableValue, ArchiveTooLarge):
                 self._captured.for_science()
 
-    def begin_map(self) -> None:
-        """Choose the streams of a map now, because its calls are encoded at times that vary."""
+    def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> None:
+        """Choose a map's streams and note the state of its known `items`: calls are encoded much later."""
+        self._items = ItemState(self._captured, items)
         if self._streams is not None:
             self._map_key = self._streams.next_key(b"map" + self._digest)
 
@@ -122,7 +122,8 @@ class PreparedFunction:
         captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
         call = _briefly(captured.call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
-        self._check_items(call)
+        if self._items is not None:
+            self._items.check(call)
         if not self._needs_keys(call):
             return call
         return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)
@@ -133,7 +134,8 @@ class PreparedFunction:
         `first` is the position of the first call in its map.
         """
         call = self._group(calls, fuel)
-        self._check_items(call)
+        if self._items is not None:
+            self._items.check(call)
         if not self._needs_keys(call):
             return call
         keys = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
@@ -169,29 +171,6 @@ class PreparedFunction:
             return self._streams.key(self._map_key + what, index)
         return self._streams.next_key(what)
 
-    def _check_items(self, call: Call) -> None:
-        """Warn if the state that only the code of a map's items reads has changed since the first item."""
-        if not self._map_key or not any(call.code.arguments):
-            return
-        if self._items is None:
-            code = [one for sent in call.code.arguments for one in sent.values()]
-            self._items = code, self._state_of(code)
-        elif (code := self._items[0]) and self._state_of(code) != self._items[1]:
-            self._items = [], b""
-            names = ", ".join(sorted({str(getattr(one, "__qualname__", "")) for one in code})[:4])
-            warnings.warn(
-                f"a variable that the items of a map of {self.name} use has changed while the map ran, and "
-                f"later calls see the new value: change it afterwards, or use submit [used by {names}]",
-                SandboxWarning,
-                stacklevel=1,
-            )
-
-    def _state_of(self, code: list[object]) -> bytes:
-        with suppress(UnencodableValue, ArchiveTooLarge):
-            call = self._captured.call(code)
-            return blake3(b"".join(call.pieces[call.shared :]))
-        return b""
-
     @property
     def _is_on_science(self) -> bool:
         """An earlier call's arguments may have chosen that runtime. Every later call needs its patches."""
@@ -216,7 +195,10 @@ class PreparedFunction:
             call = _briefly(wrapped.call, (calls, *rest))
             if call.runtime != SCIENCE:
                 return call
-        return _briefly(self._captured.group, calls, fuel)
+        call = _briefly(self._captured.group, calls, fuel)
+        if call.needs_own_unit and len(calls) > 1:
+            raise NeedsOwnUnit
+        return call
 
 
 def _briefly(serialise: Callable[..., T], *arguments: object) -> T:

@@ -253,11 +253,11 @@ class LocalExecutor(Executor):
         self._calls.check_open()
         check_arguments(timeout=timeout, chunksize=chunksize, buffersize=buffersize)
         function = PreparedFunction(fn, self._choice, None if chunksize == 1 else CALL_EACH, self._streams)
-        function.begin_map()
         self._program(function.name, function.runtime)
         items = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
         everything = [] if is_lazy else list(items)
+        function.begin_map(everything)
         files = MapFiles(self._files, fn, kind_of(fn), items if is_lazy else everything)
         self._counter.expect(len(everything))
 

@@ -324,7 +324,7 @@ class Executor(futures.Executor):
         is_lazy = buffersize is not None
         everything = [] if is_lazy else list(items)
         function = PreparedFunction(fn, self._choice, caller, self._streams)
-        function.begin_map()
+        function.begin_map(everything)
         if function.runtime != STANDARD.runtime:
             self._inputs.require(function.name, function.runtime, function.libraries)
         files = MapFiles(self._files, fn, kind_of(fn), items if is_lazy else everything)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import contextvars
 import sys
 from collections.abc import Sequence
 from concurrent.futures import InvalidStateError
@@ -77,8 +76,6 @@ class BatchRunner:
     def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
         """Start a batch. It becomes several units if it is too large or too long for one."""
         problem: Exception | None = None
-        # Another thread may start the rest of a batch, and lacks this one's context variables.
-        context = contextvars.copy_context()
         try:
             keys = self._keys(tasks)
         except Exception as error:
@@ -91,7 +88,7 @@ class BatchRunner:
             sent = [(key, portable(task)) for key, task in calls]
             while True:
                 try:
-                    return context.copy().run(self._submit, sent, sizer)
+                    return self._submit(sent, sizer)
                 except (ArchiveTooLarge, UnencodableValue) as error:
                     if len(sent) == 1:
                         raise _in_task_terms(error) from None

@@ -40,6 +40,7 @@ from noria.work.capture.origins import (
 from noria.work.capture.pickled import SentCode, code_of
 from noria.work.capture.source_edits import PASSES_POSITIONS
 from noria.work.capture.source_positions import SOURCES
+from noria.work.capture.state.library_state import CHANGES_LIBRARY
 from noria.work.capture.state.sending import unsent_of
 from noria.work.capture.state.survey import GUEST, NO_OPTIONS, Options
 from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
@@ -106,6 +107,10 @@ class Call:
     """What stayed behind, with which `decode_result` explains the call's misses."""
     setup: CallSetup = NO_SETUP
     """The environment and initializer, which the objects that the call returns need too."""
+    steps_digest: bytes = b""
+    """A hash of the steps of the arguments, which hold their code and the globals that only it reads."""
+    needs_own_unit: bool = False
+    """Whether a further call in this unit would repeat the initializer's change to a library."""
 
     @property
     def archive(self) -> bytes:
@@ -217,6 +222,7 @@ class CapturedFunction:
                     code=self._sent([code_of(graph)]),
                     unsent=unsent_of(self._graph, [graph]),
                     setup=graph.options.setup,
+                    steps_digest=_steps_digest([graph]),
                 )
         return self.for_science()._science_call([arguments], is_group=False, fuel=None)
 
@@ -287,6 +293,8 @@ class CapturedFunction:
             tables=own_tables(classes),
             unsent=unsent_of(self._graph, walks),
             setup=self._graph.options.setup,
+            steps_digest=_steps_digest(walks),
+            needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
         )
 
     def _sent(self, arguments: list[dict[int, object]]) -> SentCode:
@@ -399,6 +407,11 @@ def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callabl
     )
     warnings.warn(f"{text}, because {cause}", SandboxWarning, stacklevel=1)
     return made
+
+
+def _steps_digest(walks: list[FunctionCapture]) -> bytes:
+    packed = {archive.pack_arguments(tuple(walk.steps), b"") for walk in walks if walk.steps}
+    return blake3(b"".join(sorted(packed))) if packed else b""
 
 
 def _passes_positions(graph: FunctionCapture) -> bool:

@@ -149,6 +149,15 @@ def watch_arguments() -> None:  # noqa: D103
                 miss("arguments", "")
             return list.__getitem__(self, place)
 
+        def __iter__(self) -> Any:
+            return iter(self[:])
+
+        def __len__(self) -> int:
+            return len(self[:])
+
+        def __contains__(self, word: object) -> bool:
+            return word in self[:]
+
     if sys.argv == [""]:
         sys.argv = Arguments(sys.argv)
 
@@ -218,3 +227,20 @@ def return_tables(tables: Any) -> None:  # noqa: D103
 
     encoder.plain_other = write_other
     encoder.other = other
+
+
+def name_redefined() -> None:  # noqa: D103
+    import sys
+
+    program: Any = sys.modules["noria_guest.loader"].Program
+    plain = vars(program).get("plain_class_name") or program.class_name
+
+    def class_name(self: Any, kind: Any) -> Any:
+        if self.classes.get(f"{kind.__module__}:{kind.__qualname__}") is not kind:
+            for name, known in self.classes.items():
+                if known is kind:
+                    return name
+        return plain(self, kind)
+
+    program.plain_class_name = plain
+    program.class_name = class_name

@@ -6,7 +6,7 @@ import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import LocalExecutor
+from noria import LocalExecutor, SandboxWarning
 from noria.work.functions import capture
 
 pytestmark = pytest.mark.slow
@@ -311,3 +311,37 @@ def test_a_named_package_keeps_its_state_and_its_files(load):
     with LocalExecutor(1, packages=["lab"]) as executor:
         assert executor.submit(study.call).result() == (7, "tea", "tea", True)
         assert executor.submit(study.late).result() == (8, 7)
+
+
+def test_a_redefined_class_returns_as_itself(sandbox, load):
+    study = load("class Point: x = 1\nold = Point()\nclass Point: x = 2\ndef call(p): return p, Point()")
+    old, new = sandbox.submit(study.call, study.old).result()
+    assert (type(old), type(new)) == (type(study.old), study.Point)
+
+
+def test_a_method_that_no_code_names_does_not_bring_the_command_line(sandbox, load):
+    study = load("""
+        import sys
+        class Options:
+            def __init__(self): self.count = len(sys.argv)
+            def parse(self): return sys.argv[1:]
+        def plain(options): return options.count
+        def parsed(options): return options.parse()
+        def hidden(options): return type(options)().count
+        """)
+    options = study.Options()
+    assert b"--rate" not in capture(study.plain).call([options]).archive
+    assert sandbox.submit(study.parsed, options).result() == ["--rate", "7"]
+    assert sandbox.submit(options.parse).result() == ["--rate", "7"]
+    with pytest.warns(SandboxWarning, match="sys.argv"):
+        sandbox.submit(study.hidden, options).result()
+
+
+def test_a_whole_package_does_not_bring_a_secret(load, monkeypatch):
+    monkeypatch.setenv("LAB_TOKEN", "open sesame")
+    files = {"lab/__init__.py": "import os\nTOKEN = os.getenv('LAB_TOKEN')\nRATE = 2"}
+    study = load("import lab, pickle\ndef call(): return pickle.loads(pickle.dumps(lab.RATE))", files)
+    with LocalExecutor(1, packages=["lab"]) as executor:
+        with pytest.warns(SandboxWarning, match="afresh.*LAB_TOKEN"):
+            captured = executor._choice.capture(study.call)
+        assert b"sesame" not in captured.part

@@ -94,3 +94,22 @@ def test_a_job_takes_variables_only_if_it_is_not_public(study, monkeypatch, tmp_
         with executor(public=False, fuel_limit=10**10, **options(study)) as made:
             assert list(made.map(study.call, range(4))) == wanted(0, 1, 2, 3)
             assert made.estimate(study.call, [1]).local.calls == 1
+
+
+def test_a_scientific_chunk_does_not_repeat_a_change_to_a_library(load, science):
+    study = load("""
+        import math
+        def prepare():
+            plain = math.exp
+            math.exp = lambda x: plain(x) + 1
+        def call(x): return math.exp(x)
+        """)
+    with LocalExecutor(1, runtime="python-science", initializer=study.prepare) as made:
+        assert list(made.map(study.call, [0, 0], chunksize=2)) == [2, 2]
+
+
+@pytest.mark.parametrize("body", ["random.seed(1)", "global SOURCE; SOURCE = random.Random(1)"])
+def test_an_initializers_seed_warns(body, load):
+    study = load(f"import random\ndef prepare(): {body}")
+    with LocalExecutor(1, initializer=study.prepare) as made, pytest.warns(SandboxWarning, match="a seed"):
+        made.submit(int).result()

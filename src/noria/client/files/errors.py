@@ -30,7 +30,7 @@ class FileNotWritten(UserWarning):
 
 
 class NeedsOwnUnit(Exception):
-    """Some calls of a group need a folder, and a unit with a folder holds only one call."""
+    """The calls of a group need a unit each: for a folder, or because their initializer changes a library."""
 
 
 def refusal(path: object, reason: str, remedy: str) -> CannotTravel:

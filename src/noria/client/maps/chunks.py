@@ -14,6 +14,7 @@ from noria.client.errors import OutOfFuel, UnitFailed
 from noria.client.files.errors import NeedsOwnUnit
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.recipes import sent_from
+from noria.work.capture.state.callers import in_this_context
 from noria.work.guest.kinds import UnencodableValue
 
 if TYPE_CHECKING:
@@ -181,7 +182,9 @@ class ChunkFuture(Future[Chunk]):
     ) -> None:
         super().__init__()
         self._is_fixed = is_fixed
-        self._start_unit, self._note, self._on_position = start, note, on_position
+        self._start_unit = in_this_context(start)
+        self._note = note
+        self._on_position = on_position
         self._lock = threading.RLock()
         self._results: list[Any] = []
         self._left = [calls]

@@ -12,6 +12,8 @@ from concurrent.futures import CancelledError
 from numbers import Real
 from typing import Any, Generic, Protocol, SupportsIndex, TypeAlias, TypeVar
 
+from noria.work.capture.state.callers import in_this_context
+
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 A = TypeVar("A")
@@ -66,7 +68,7 @@ class MapRun(Generic[A, T]):
         *,
         is_lazy: bool,
     ) -> None:
-        self._submit = submit
+        self._submit = in_this_context(submit)
         self._items = items
         self._window = window if callable(window) else lambda: window
         self._drop = drop

@@ -8,6 +8,7 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from noria.work import state_guest
 from noria.work.capture.class_recipes import (
     annotations_of,
     class_recipe,
@@ -17,7 +18,7 @@ from noria.work.capture.class_recipes import (
     is_method,
 )
 from noria.work.capture.data_writer import hidden_attributes
-from noria.work.capture.functions import annotations_by_value
+from noria.work.capture.functions import annotations_by_value, is_users
 from noria.work.capture.origins import (
     CannotTravel,
     Origin,
@@ -28,6 +29,7 @@ from noria.work.capture.origins import (
     origin_of,
 )
 from noria.work.capture.recipes import StepRef
+from noria.work.capture.state.survey import GUEST, is_new
 from noria.work.guest import container
 from noria.work.guest.kinds import HEAP_TYPE
 
@@ -141,6 +143,10 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
                 graph.add_call(name, label, operator.getitem, [one], 0)
     if unique_name != name:
         graph.add_call(name, label, type.__setattr__, kind, "__qualname__", name)
+        if _is_redefined(graph, kind) and is_new(graph, "redefined"):
+            graph.add_call(name, label, GUEST(state_guest.name_redefined))
+    if "type parameters" in graph.hints.introspection:
+        graph.defer(module, partial(add_class_metadata, graph, kind, frozenset({"type parameters"}), label))
     for callee, *arguments in recipe.after:
         if arguments[:1] == ["__doc__"] and "texts" not in graph.hints.introspection:
             continue
@@ -156,6 +162,13 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     return number
 
 
+def _is_redefined(graph: FunctionCapture, kind: type) -> bool:
+    """Whether a class shares its name because its statement ran twice, as a notebook's cell does."""
+    other = graph.classes[f"{kind.__module__}:{kind.__qualname__}"]
+    is_base = kind in other.__mro__ or other in kind.__mro__
+    return is_users(kind.__module__, graph) and "<locals>" not in kind.__qualname__ and not is_base
+
+
 def add_class_metadata(graph: FunctionCapture, kind: type, wanted: frozenset[str], needed_by: str) -> None:
     """Add metadata to a class of the function part, because code among the arguments reads it."""
     if "texts" in wanted:
@@ -168,6 +181,8 @@ def add_class_metadata(graph: FunctionCapture, kind: type, wanted: frozenset[str
         for name in sorted(annotated.keys() & vars(kind).get("__dataclass_fields__", ())):
             fields = StepRef(call(getattr, kind, "__dataclass_fields__"))
             call(setattr, StepRef(call(operator.getitem, fields, name)), "type", annotated[name])
+    if "type parameters" in wanted and (parameters := vars(kind).get("__type_params__")):
+        _add_attribute(graph, kind, needed_by, type.__setattr__, "__type_params__", parameters)
     if "subclasses" in wanted:
         subclasses: list[type] = type.__subclasses__(kind)
         for subclass in subclasses:

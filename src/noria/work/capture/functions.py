@@ -21,6 +21,7 @@ from noria.work.capture.error_numbers import exposes_errno
 from noria.work.capture.origins import (
     CannotTravel,
     Origin,
+    attribute_of,
     check_origin,
     find_in_packages,
     is_sent_as_source,
@@ -238,6 +239,8 @@ def add_function_metadata(graph: FunctionCapture, function: FunctionType, needed
         changed["__module__"] = function.__module__
     if "signatures" in graph.hints.introspection and function.__annotations__:
         changed["__annotations__"] = annotations_by_value(graph, function, function.__globals__, needed_by)
+    if "type parameters" in graph.hints.introspection and attribute_of(function, "__type_params__"):
+        changed["__type_params__"] = attribute_of(function, "__type_params__")
     for name, value in changed.items():
         graph.add_call(f"{name} of {function.__qualname__}", needed_by, setattr, function, name, value)
 

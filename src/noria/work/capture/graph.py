@@ -19,6 +19,7 @@ import abc
 import errno
 import re
 import sys
+import threading
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -58,6 +59,7 @@ from noria.work.capture.pickled import Pickled, visit_pickled
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.science_writer import ScienceWriter
 from noria.work.capture.source import base_name
+from noria.work.capture.state.callers import callers_attributes
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, Options, Source
@@ -83,6 +85,10 @@ CACHED: Final = type(cache(len))
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
 KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
 KEEP_STATE: Final = recipes.guest_function(tuple_guest.keep_state)
+OTHER_THREAD: Final = (
+    "a threading.local arrives empty, because another thread submits this call and cannot read the values "
+    "of yours: pass them as arguments"
+)
 ABSENT: Final = """class Absent:
     def __init__(self, why):
         self.__dict__["why"] = why
@@ -416,6 +422,8 @@ class FunctionCapture:
             # A step of its own keeps a member alive, whose owner may not be sent.
             members = value.values() if type(value) is weakref.WeakValueDictionary else value
             self.seen.again.update((id(one), one) for one in members if self._may_vanish(one))
+        elif type(value) is threading.local and callers_attributes(value) is None:
+            self.notices[f"{OTHER_THREAD} [needed by {needed_by}]"] = None
         elif self.guest.own and (path := mounted(value, self.guest)) is not value:
             return self.visit(path, needed_by)
         recipe = recipes.recipe_of(value) or (recipes.lock_recipe(value) if self.may_lock else None)

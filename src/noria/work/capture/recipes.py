@@ -35,6 +35,7 @@ from typing import Any, Final, TypeVar
 
 from noria.work import zones
 from noria.work.capture.origins import attribute_of
+from noria.work.capture.state.callers import callers_attributes
 from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import HEAP_TYPE
 
@@ -228,7 +229,7 @@ _RECIPES: dict[type, Callable[[Any], Recipe | None]] = {
         collections.defaultdict, (value.default_factory, dict(value))
     ),
     contextvars.ContextVar: _context_variable,
-    threading.local: lambda value: Recipe(threading.local, attributes=dict(vars(value))),
+    threading.local: lambda value: Recipe(threading.local, attributes=dict(callers_attributes(value) or {})),
     random.SystemRandom: lambda value: Recipe(random.SystemRandom),
     weakref.WeakSet: lambda value: Recipe(weakref.WeakSet, (set(value),)),
     **_HASHES,

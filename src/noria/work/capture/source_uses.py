@@ -24,6 +24,7 @@ INTROSPECTION: Final = {
     **dict.fromkeys(("__doc__", "getdoc", "help"), "texts"),
     "__dataclass_fields__": "signatures",
     "__subclasses__": "subclasses",
+    "__type_params__": "type parameters",
 }
 """The metadata that each name reads. Metadata is sent only if the code uses one of these names."""
 LOOKUP_BUILTINS: Final = frozenset({"eval", "exec", "getattr", "globals"})

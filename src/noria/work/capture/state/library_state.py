@@ -32,6 +32,8 @@ LOCAL_FORMATS: Final = frozenset({"strftime", "strptime", "month_name", "month_a
 OWN_GENERATORS: Final = re.compile(r"[A-Z].*|default_rng")
 SEED_REMEDY: Final = "each call draws its own numbers, so pass seed= to the executor, or seed in the function"
 ABSENT: Final = object()
+CHANGES_LIBRARY: Final = ("the initializer may change a library",)
+"""A key of `FunctionCapture.carried`. The calls of a scientific group share their libraries."""
 
 
 def send_library_state(survey: Survey, libraries: set[str]) -> None:
@@ -53,9 +55,12 @@ def send_library_state(survey: Survey, libraries: set[str]) -> None:
 
 def _treat(survey: Survey, change: Change) -> None:
     graph, name, remedy = survey.graph, change.name, REMEDY
-    if attribute_of(graph.options.setup.initializer, "__name__") == change.path[-1]:
+    initializer = graph.options.setup.initializer
+    if attribute_of(initializer, "__name__") == change.path[-1]:
         return
     send = next((send for pattern, send in SETTINGS.items() if re.fullmatch(pattern, name)), None)
+    if initializer is not None and send is None and _is_sent(survey, change):
+        is_new(graph, *CHANGES_LIBRARY)
     if send is not None:
         steps = len(graph.steps)
         is_left = (send,) not in graph.carried and bool(attempt(graph, partial(send, survey), BYTES_MAX))

@@ -16,8 +16,9 @@ from noria.work.capture.state.computed_names import (
     send_computed_names,
     send_lazy_attributes,
 )
+from noria.work.capture.state.initializers import warn_of_seeds
 from noria.work.capture.state.library_state import send_library_state
-from noria.work.capture.state.own_packages import loaded_modules, locate_modules
+from noria.work.capture.state.own_packages import loaded_modules, locate_modules, refuse_secrets
 from noria.work.capture.state.settings import send_arguments, send_loggers
 from noria.work.capture.state.survey import GUEST, Survey, is_new
 from noria.work.results.misses import Unsent
@@ -60,6 +61,8 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
         send_arguments(survey)
     if "logging" in libraries and graph.steps:
         send_loggers(survey)
+    if graph.options.setup.initializer is not None and not graph.first:
+        warn_of_seeds(survey)
     if graph.guest.own:
         locate_modules(graph)
     if lookups := computed_lookups(survey) if survey.signs else set():
@@ -84,6 +87,7 @@ def _searches_packages(survey: Survey) -> bool:
 
 def _send_whole_packages(graph: FunctionCapture) -> None:
     graph.lenient = False
+    first = len(graph.steps)
     for module in loaded_modules(graph.guest):
         graph.user_module(module.__name__, LABEL)
         for name in sorted(name for name in vars(module) if name != "__doc__"):
@@ -92,6 +96,7 @@ def _send_whole_packages(graph: FunctionCapture) -> None:
     graph.may_lock = False
     graph.drain()
     graph.complete_modules()
+    refuse_secrets(graph, first)
 
 
 def _watchers(survey: Survey, lookups: set[Sign]) -> list[Watcher]:

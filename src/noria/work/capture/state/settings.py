@@ -8,11 +8,13 @@ from collections.abc import Callable
 from functools import reduce
 from operator import getitem
 from pathlib import Path
+from types import MethodType
 from typing import Any, Final
 
 from noria.work import state_guest
+from noria.work.capture.origins import attribute_of
 from noria.work.capture.source_state import Sign
-from noria.work.capture.state.survey import GUEST, Survey, is_new
+from noria.work.capture.state.survey import GUEST, Source, Survey, is_new
 from noria.work.guest import container
 
 PRINT_OPTIONS: Final = {
@@ -33,15 +35,32 @@ FIELD_SIZE: Final = 128 << 10
 """The default of `csv`."""
 RECURSION_LIMIT: Final = 1000
 """The sandbox's own."""
+READS_ARGUMENTS: Final = frozenset({Sign.ARGUMENTS, Sign.PARSES})
+CONSTRUCTORS: Final = frozenset({"__init__", "__new__", "__post_init__"})
 
 
 def send_arguments(survey: Survey) -> None:
     """Send `sys.argv`, without the script's folder, if the user's code reads it."""
-    signs = {sign for one in survey.sources if one.is_users for sign in one.uses.reads.signs}
+    readers = (one for one in survey.sources if one.is_users and READS_ARGUMENTS & one.uses.reads.signs)
+    signs = {sign for one in readers if _may_run(survey, one) for sign in one.uses.reads.signs}
     is_read = Sign.ARGUMENTS in signs or (Sign.PARSES in signs and len(sys.argv) > 1)
     if is_read and is_new(survey.graph, "arguments"):
         words = [*(Path(str(script)).name for script in sys.argv[:1]), *sys.argv[1:]]
         survey.graph.add_call("sys.argv", "", setattr, sys, "argv", words)
+
+
+def _may_run(survey: Survey, source: Source) -> bool:
+    """Return False for a method that only came with its class. If it runs after all, a watcher tells."""
+    *owners, name = source.label.partition(", ")[0].split(".")
+    if not owners or owners[-1] == "<locals>" or len(sys.argv) < 2:
+        return True
+    if name in CONSTRUCTORS:
+        name = owners[-1]
+    elif name.startswith("__"):
+        return True
+    others = (one.uses for one in survey.sources if one is not source)
+    bound = (attribute_of(one, "__name__") for one in survey.graph.kept if type(one) is MethodType)
+    return name in bound or any(name in uses.all_names or name in uses.reads.texts for uses in others)
 
 
 def send_loggers(survey: Survey) -> None:
