@@ -14,11 +14,11 @@ from typing import Any, Final, TypeAlias
 
 from noria.client.maps.call_kinds import kind_of
 from noria.native.client.image import libraries, package_files, stages
-from noria.native.client.image.layer import Layer, Stage, can_run_again
+from noria.native.client.image.layer import Layer, Stage
 from noria.native.client.image.notices import Notices
 from noria.native.client.image.origins import SCRIPT, Origins, module_of
 from noria.native.client.image.package_files import DataFiles
-from noria.native.client.image.plan import Plan, Reach, Uncopyable, Variable
+from noria.native.client.image.plan import Plan, Reach, Uncopyable, Variable, can_run_again
 from noria.native.client.image.sink import LARGE_BYTES, TooLarge, pieces_of, section
 from noria.native.client.image.snapshot import Snapshot
 from noria.native.client.image.sources import Needs, needs_of, sections_of

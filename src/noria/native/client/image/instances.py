@@ -8,10 +8,9 @@ from __future__ import annotations
 import copyreg
 import enum
 from collections import OrderedDict, defaultdict
-from collections.abc import Hashable
 from contextlib import suppress
 from types import MemberDescriptorType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from noria.native.client.image.reducers import Reduced
 from noria.native.kit import rebuild
@@ -21,7 +20,34 @@ HEAP_TYPE: Final = 1 << 9
 VALUES: Final = (int, float, complex, str, bytes, tuple)
 """The compiled classes whose `__getnewargs__` gives all that they hold."""
 MAPPINGS: Final = (dict, OrderedDict, defaultdict)
+PROTOCOL: Final = frozenset({"__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__"})
 NEW_OBJECT: Final = vars(copyreg)["__newobj__"]
+
+
+class Traits(NamedTuple):
+    """What matters about a class when its instances are copied.
+
+    Attributes
+    ----------
+    base
+        Its nearest compiled base class.
+    is_direct
+        Whether its attributes and items are all that an instance has.
+    has_protocol, has_hash
+        Whether Python code says how to pickle and how to hash an instance.
+    """
+
+    base: Any
+    slots: dict[str, Any]
+    is_enum: bool
+    is_direct: bool
+    has_protocol: bool
+    has_hash: bool
+
+    @property
+    def runs_when_loaded(self) -> bool:
+        """Whether loading an instance, or a set that holds it, may run methods of its class."""
+        return self.is_enum or self.has_protocol or self.has_hash or not self.is_direct
 
 
 def is_python_class(kind: type) -> bool:
@@ -29,33 +55,33 @@ def is_python_class(kind: type) -> bool:
     return kind.__flags__ & (HEAP_TYPE | IMMUTABLE_TYPE) == HEAP_TYPE
 
 
-def has_protocol(kind: type) -> bool:
-    """Return whether Python code says how to pickle the instances of a class."""
-    return _defines(kind, ("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__"))
+def traits_of(kind: type) -> Traits:
+    """Examine a class."""
+    base: Any = kind
+    while is_python_class(base):
+        base = base.__base__
+    classes = filter(is_python_class, reversed(kind.__mro__))
+    members = {name: member for one in classes for name, member in vars(one).items()}
+    slots = {name: member for name, member in members.items() if type(member) is MemberDescriptorType}
+    is_enum = issubclass(kind, enum.Enum)
+    is_direct = base in (*VALUES, *MAPPINGS, list, set) or base.__basicsize__ == object.__basicsize__
+    has_protocol = not is_enum and not PROTOCOL.isdisjoint(members)
+    return Traits(base, slots, is_enum, is_direct, has_protocol, members.get("__hash__") is not None)
 
 
-def runs_when_loaded(kind: type) -> bool:
-    """Return whether loading an instance, or a set that holds it, may run methods of its class."""
-    if issubclass(kind, enum.Enum) or not _is_direct(_compiled_base(kind)):
-        return True
-    return has_protocol(kind) or (kind.__hash__ is not None and _defines(kind, ("__hash__",)))
-
-
-def without_constructor(value: object, reduced: Reduced) -> Reduced | None:
+def without_constructor(value: object, reduced: Reduced, traits: Traits) -> Reduced | None:
     """Return a reduction that keeps the class's own state but skips its `__new__`; None if that is needed."""
-    base = _compiled_base(type(value))
     if reduced[0] is NEW_OBJECT and len(reduced[1]) == 1:
-        return rebuild.make_instance, (type(value), base, ()), *reduced[2:]
+        return rebuild.make_instance, (type(value), traits.base, ()), *reduced[2:]
     return None
 
 
-def reduce_directly(value: Any) -> Reduced | None:
+def reduce_directly(value: Any, traits: Traits) -> Reduced | None:
     """Return how to rebuild an object from its attributes; None if a compiled base has further state."""
-    kind = type(value)
-    base = _compiled_base(kind)
+    base = traits.base
     arguments: tuple[Any, ...] = ()
     items: list[Any] = []
-    attributes = _attributes(value)
+    attributes = _attributes(value, traits)
     if base in VALUES:
         arguments = base.__getnewargs__(value)
     elif base in MAPPINGS:
@@ -64,49 +90,33 @@ def reduce_directly(value: Any) -> Reduced | None:
             attributes["default_factory"] = value.default_factory
     elif base in (list, set):
         items = list(base.__iter__(value))
-    elif issubclass(kind, enum.Enum) and base is not object:
+    elif traits.is_enum and not traits.is_direct:
         arguments = base.__reduce__(value)[1]
-    elif not _is_direct(base):
+    elif not traits.is_direct:
         return None
-    return rebuild.make_instance, (kind, base, arguments), (attributes, base, items), None, None, rebuild.fill
+    state = attributes, base, items
+    return rebuild.make_instance, (type(value), base, arguments), state, None, None, rebuild.fill
 
 
-def check_hash(value: Any, reduced: Reduced) -> None:
-    """Raise `TypeError` if a copy would keep the object's hash. That of a text differs between processes."""
-    kind = type(value)
-    if not isinstance(value, Hashable) or not _defines(kind, ("__hash__",)) or len(reduced) < 3:
-        return
-    state = reduced[2]
+def keeps_hash(value: Any, reduced: Reduced) -> bool:
+    """Return whether a copy would remember the object's hash. That of a text differs between processes."""
+    state = reduced[2] if len(reduced) > 2 else None
     parts = [*state] if type(state) is tuple else [state]
     for part in parts:
         for name, one in part.items() if type(part) is dict else ():
             if name == "__dict__":
                 parts.append(one)
             elif type(one) is int and "hash" in str(name) and one == hash(value):
-                raise TypeError(f"a {kind.__name__} remembers its hash, which differs between processes")
+                return True
+    return False
 
 
-def _is_direct(base: type) -> bool:
-    return base in (*VALUES, *MAPPINGS, list, set) or base.__basicsize__ == object.__basicsize__
-
-
-def _defines(kind: type, names: tuple[str, ...]) -> bool:
-    return any(name in vars(one) for one in kind.__mro__ if is_python_class(one) for name in names)
-
-
-def _compiled_base(kind: Any) -> Any:
-    while is_python_class(kind):
-        kind = kind.__base__
-    return kind
-
-
-def _attributes(value: object) -> dict[str, Any]:
+def _attributes(value: object, traits: Traits) -> dict[str, Any]:
     """Return an object's slots, and its dictionary itself, which other objects may share."""
-    kind = type(value)
-    attributes = {"__dict__": object.__getattribute__(value, "__dict__")} if kind.__dictoffset__ else {}
-    for one in kind.__mro__:
-        for name, slot in vars(one).items() if "__slots__" in vars(one) else ():
-            if type(slot) is MemberDescriptorType:
-                with suppress(AttributeError):
-                    attributes[name] = slot.__get__(value)
+    attributes = (
+        {"__dict__": object.__getattribute__(value, "__dict__")} if type(value).__dictoffset__ else {}
+    )
+    for name, slot in traits.slots.items():
+        with suppress(AttributeError):
+            attributes[name] = slot.__get__(value)
     return attributes

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from typing import Any, NamedTuple
 
-from noria.native.client.image.origins import Origins, Way
-from noria.native.client.image.reducers import Notes
-from noria.native.client.imports import Text
+from noria.native.client.image.origins import SCRIPT, Origins, Way
+from noria.native.client.image.reducers import Notes, Reduced
+from noria.native.client.imports import Text, read_quietly
 
 
 class Variable(NamedTuple):
@@ -30,6 +30,20 @@ class Step:
 
     def __init__(self, function: Callable[..., Any], *arguments: object) -> None:
         self.reduced = function, arguments
+
+
+class Later:
+    """Pickles as what a function returns when the pickler reaches it."""
+
+    __slots__ = ("_pending",)
+
+    def __init__(self, reduce: Callable[[], Reduced]) -> None:
+        self._pending = [reduce]
+
+    def reduce(self) -> Reduced:
+        """Call the function, once."""
+        # The pickler's memo keeps this object, which must not keep the pickler.
+        return self._pending.pop()()
 
 
 class Uncopyable(Exception):
@@ -165,3 +179,10 @@ class Reach:
         if id(value) not in self.numbers:
             self.numbers[id(value)] = len(self.code)
             self.code.append(value)
+
+
+def can_run_again(variable: Variable, plan: Plan) -> bool:
+    """Return whether the jail should import a variable's module again if the variable cannot be copied."""
+    if variable.module == SCRIPT or variable in plan.replaced:
+        return False
+    return read_quietly(variable.module) is not None

@@ -125,7 +125,7 @@ class _Fingerprint(pickle.Pickler):
         way = self._plan.way(module_of(kind) or SCRIPT)
         if way is Way.NORIA or (kind is io.TextIOWrapper and value not in (sys.stdout, sys.stderr)):
             raise TypeError("its state is elsewhere")
-        direct = instances.reduce_directly(value) if way is Way.COPY else None
+        direct = instances.reduce_directly(value, instances.traits_of(kind)) if way is Way.COPY else None
         reduced = direct or reducers.reduce_state(value)
         return reduced or reducers.reduce_object(value, Notes(), self._plan.origins) or (int, (id(value),))
 
