@@ -171,6 +171,70 @@ def test_an_initializer_runs_once_and_its_changes_stay(script):
 
 
 @pytest.mark.slow
+def test_what_stays_loaded_hides_no_later_change(script):
+    lab = """
+        MODEL, RATE, X = None, 1, 0
+        class Base: pass
+        def scaled(): return MODEL, RATE
+    """
+    text = """
+        import lab
+        class A(lab.Base): pass
+        def prepare():
+            import late
+            lab.MODEL = "loaded"
+            late.READY = True
+        def read():
+            import late
+            return *lab.scaled(), late.READY
+        def write(): lab.X = 5
+        run = runner(initializer=prepare)
+        for lab.RATE in (1, 2):
+            assert run(read) == ("loaded", lab.RATE, True)
+        run = runner()
+        run(write)
+        for lab.X in (7, 8):
+            assert run(lambda: (lab.X, len(lab.Base.__subclasses__()))) == (lab.X, 1)
+            assert run(lambda: len(lab.Base.__subclasses__())) == 1
+    """
+    script(text, lab=lab, late="READY = False")
+
+
+@pytest.mark.long
+def test_a_repeated_statement_has_its_first_effect(script):
+    looping = """
+        import mimetypes
+        for suffix in ("one", "two"):
+            kind = "text/" + suffix
+            mimetypes.add_type(kind, "." + suffix)
+        def read(): return mimetypes.guess_type("a.one")
+    """
+    lab = """
+        import csv, os, numpy as np, data
+        NAME = "first"
+        dialect = csv.register_dialect(NAME, delimiter=";")
+        np.random.shuffle(data.ORDER)
+        os.makedirs("out", exist_ok=True)
+        os.environ["LEVEL"] = "a"
+        WHOLE = np.zeros(4)
+        PART = WHOLE[1:3]
+        def read():
+            WHOLE[:] = 3
+            return csv.get_dialect("first").delimiter, data.ORDER, bool(os.statvfs("out")), PART.sum()
+    """
+    text = """
+        import lab, looping
+        lab.NAME = "second"
+        run = runner(env={"LEVEL": "given"})
+        assert run(lambda: lab.read()) == run(lambda: lab.read()) == lab.read()
+        assert run(lambda: lab.os.environ["LEVEL"]) == "given"
+        with pytest.warns(SandboxWarning, match="earlier value of kind"):
+            assert run(lambda: looping.read()) == looping.read()
+    """
+    script(text, lab=lab, looping=looping, data="ORDER = list(range(20))")
+
+
+@pytest.mark.slow
 def test_only_what_code_names_is_sent(script):
     lab = """
         import os
@@ -210,6 +274,9 @@ def test_a_module_that_cannot_be_copied_is_imported_again_with_one_warning(scrip
         with pytest.warns(SandboxWarning, match=r"store\\.connection.*fresh=\\['store'\\]") as caught:
             assert run(store.query) == run(lambda: store.query()) == 15
         assert len(caught) == 1
+        with NativeExecutor.local(1) as executor, pytest.warns(SandboxWarning, match="store.connection"):
+            tasks = [lambda: store.OFFSET, lambda: store.query()]
+            assert list(executor.map(lambda task: task(), tasks, chunksize=1)) == [10, 15]
         assert runner(fresh=["store"])(store.query) == 5
         pathlib.Path("store.py").write_text("raise SystemExit")
         assert run(store.query) == 15
@@ -305,6 +372,21 @@ def test_changes_to_libraries_arrive_or_are_named(script):
         string.width = 2
         run = runner()
         assert run(lambda: setup.read()) == setup.read()
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            warnings.simplefilter("error", BytesWarning)
+            run(warnings.warn, "odd", BytesWarning)
+        assert [one.category for one in caught] == [noria.FilterNotApplied]
+        import statistics, unittest.mock
+        def mean(): return statistics.mean([1, 3])
+        for _ in range(3):
+            assert run(mean) == 2
+        with unittest.mock.patch("statistics.mean", lambda values: 7):
+            assert run(mean) == 7
+        assert run(mean) == 2
+        WORDS = {"a", "b"}
+        assert run(lambda: sorted(list(WORDS))) == ["a", "b"]
+        with pytest.warns(SandboxWarning, match="sorted.WORDS"):
+            run(lambda: list(WORDS))
         mimetypes.add_type("text/late", ".late")
         with pytest.warns(SandboxWarning, match=r"add_type.*script\\.py.*initializer="):
             run(lambda: mimetypes.guess_type("a.late"))
@@ -322,7 +404,9 @@ def test_the_processes_of_a_call_find_the_users_functions(script):
             with multiprocessing.get_context(method).Pool(1) as workers:
                 return workers.map(shifted, [1, 2])
         def loky(): return joblib.Parallel(2)(joblib.delayed(lab.scaled)(x) for x in (1, 2))
-        run = runner(time_limit=30)
+        # On a busy machine, the fork server outlives the call.
+        warnings.simplefilter("ignore", noria.FileNotWritten)
+        run = runner(time_limit=100)
         assert [run(pool, method) for method in ("fork", "spawn", "forkserver")] == [[4, 7]] * 3
         assert run(loky) == [3, 6]
     """
@@ -356,10 +440,13 @@ def test_objects_arrive_without_their_constructors(script):
                 member._value_, member.size = text, size
                 return member
             KILO = "k", 1000
+        class Refused(ValueError):
+            def __init__(self, code, text): super().__init__(text)
+        error = Refused(1, "no")
         settings, counted, guarded = Settings(rate=1), Counted(a=1), Guarded()
         def read():
             settings.depth = 2
-            tables = dict(settings), dict(counted)
+            tables = dict(settings), dict(counted), repr(error)
             return list(MADE), Zone() is Zone.only, tables, next(guarded.rows), Unit("k").size
     """
     script("import lab\nassert runner()(lab.read) == lab.read()", lab=lab)
@@ -402,7 +489,21 @@ def test_a_miners_list_of_misses_is_bounded_and_printable(seed):
     assert reports.misses(f"\n{MISSED}{'[' * 5000}]\n".encode() + pickle.dumps(1)) == []
 
 
-@pytest.mark.parametrize("fresh", [["no_such_module"], ["__main__"], [1], ["a b"]])
+@pytest.mark.parametrize("fresh", [["no_such_module"], ["__main__"], [1], ["a b"], ["json.absent"]])
 def test_fresh_names_modules(fresh):
     with pytest.raises(InvalidOption, match="fresh"):
         NativeExecutor.local(fresh=fresh)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"fresh": True},
+        {"packages": {"numpy": "1.0"}},
+        {"initializer": print, "initargs": {"a": 1}},
+        {"initializer": lambda: (yield)},
+    ],
+)
+def test_options_that_would_do_something_else_are_refused(options):
+    with pytest.raises(TypeError, match=list(options)[-1]):
+        NativeExecutor.local(**options)

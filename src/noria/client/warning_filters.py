@@ -1,4 +1,4 @@
-"""Tell the user where a filter that turns warnings into errors does not reach into the sandbox.
+"""Tell the user where a filter that turns warnings into errors does not reach a call.
 
 The filters are not sent, because a test runner or ``-W error`` would then change every unit's id.
 """
@@ -61,7 +61,7 @@ class CallersFilters:
             if self._raises(self._category(name), text):
                 _tell(
                     f"{function} went on after {name}: {text}; this process's filter 'error' has no effect in"
-                    " the sandbox, so set it inside the function"
+                    " a call, so set it inside the function"
                 )
                 return
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from types import FunctionType
 from typing import Final
 
 from noria.primitives.errors import InvalidOption
@@ -37,7 +39,12 @@ def call_setup(
     """Validate an executor's options, or raise `InvalidOption` or `TypeError`."""
     if initializer is not None and not callable(initializer):
         raise TypeError(f"initializer must be a function, not {initializer!r:.40}")
-    if isinstance(initargs, str | bytes) or not isinstance(initargs, Iterable):
+    lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    if type(initializer) is FunctionType and any(is_lazy(initializer) for is_lazy in lazy):
+        raise TypeError(
+            "initializer must be a plain function: an async function or a generator would not run"
+        )
+    if isinstance(initargs, str | bytes | Mapping) or not isinstance(initargs, Iterable):
         raise TypeError(f"initargs must be a tuple, such as (value,), not {initargs!r:.40}")
     arguments = tuple(initargs)
     if arguments and initializer is None:

@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
+from noria.client.warning_filters import CallersFilters
 from noria.native.client import reports
 from noria.native.client.image.build import Builder, Image
 from noria.native.client.image.misses import check_lookups, check_misses
@@ -26,6 +27,7 @@ from noria.native.client.results import decode_output
 from noria.native.kit.calls import call_apart, call_seeded
 from noria.native.kit.references import ARGUMENTS, FACTS, FUNCTION, INITIALIZER, SETTINGS, Facts
 from noria.work.capture.origins import CannotTravel
+from noria.work.capture.pickled import NATIVE_RUNTIME
 from noria.work.guest.encoder import SCALARS
 from noria.work.results.decode import has_raised
 
@@ -95,7 +97,9 @@ class NativeFunction:
         self._streams = streams
         self._builder = packages if isinstance(packages, Builder) else Builder(Origins(packages))
         self._function = Parcel(fn, self.name, self._builder.origins)
-        self._expected: list[Parcel] = []
+        self._filters = CallersFilters(NATIVE_RUNTIME)
+        self._parcels: list[Parcel] = []
+        """The values whose code is in the image."""
         self._shared: _Shared | None = None
 
     @property
@@ -115,7 +119,7 @@ class NativeFunction:
         if any(issubclass(kind, CODE) for kind in kinds):
             code |= {id(one): one for one in values if issubclass(type(one), CODE)}
         named = sorted(filter(is_global, code.values()), key=lambda one: (one.__module__, one.__qualname__))
-        self._expected = [Parcel(named, f"an argument of {self.name}", self._builder.origins)]
+        self._parcels = [Parcel(named, f"an argument of {self.name}", self._builder.origins)]
 
     def freeze(self) -> None:
         """Copy the user's modules now, for calls that start later."""
@@ -131,7 +135,8 @@ class NativeFunction:
 
     def _frozen(self, *arguments: Parcel) -> _Shared:
         if self._shared is None:
-            self._shared = self._share(self._builder.build([self._function, *arguments, *self._expected]))
+            self._parcels = [self._function, *arguments, *self._parcels]
+            self._shared = self._share(self._builder.build(self._parcels))
         return self._shared
 
     def _share(self, image: Image) -> _Shared:
@@ -148,6 +153,7 @@ class NativeFunction:
             self._builder,
             self.name,
             image.data.left,
+            self._filters,
             code=image.reach.code,
             imports=tuple(sorted(image.reach.imports)),
             sourced=image.sourced,
@@ -161,7 +167,7 @@ class NativeFunction:
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
-            shared = self._share(self._builder.extend(shared.image, arguments))
+            shared = self._share(self._builder.extend(shared.image, self._parcels, arguments))
         image = shared.image
         if self._streams is not None:
             for call in calls[:2]:
@@ -170,7 +176,7 @@ class NativeFunction:
         is_seeded = self._streams is not None and self._streams.is_seeded
         seeded = "torch" if is_seeded and image.needs.requirements.installs("torch") else ""
         numbers = shared.numbers | {ARGUMENTS: _numbers(arguments, image)}
-        facts = Facts(image.argv, numbers, seeded)
+        facts = Facts(image.argv, numbers, seeded, "__subclasses__" in image.reach.names)
         own = [*section(FACTS, marshal.dumps(tuple(facts), 2)), *arguments.sink.section(ARGUMENTS)]
         pieces = *shared.pieces, b"".join(own)
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
@@ -205,10 +211,18 @@ def _bound_values(fn: Callable[..., Any]) -> list[object]:
 
 
 def _decode(
-    builder: Builder, name: str, left: list[str], stdout: bytes, log: bytes = b"", /, **options: Any
+    builder: Builder,
+    name: str,
+    left: list[str],
+    filters: CallersFilters,
+    stdout: bytes,
+    log: bytes = b"",
+    /,
+    **options: Any,
 ) -> Any:
     check_lookups(reports.sought(log), left, builder)
     check_misses(reports.misses(log), builder, name, has_raised=has_raised(stdout))
+    filters.check(name, log)
     return decode_output(stdout, **options)
 
 

@@ -175,8 +175,8 @@ class Packages:
             if requirement.extras:
                 self._with_extras.append(requirement)
         else:
-            remedy = "install it, or give name==version"
-            raise CannotTravel(f"package {word!r:.80}", "it is not installed", remedy, "")
+            reason = "it is not installed" if requirement else "it is neither a name nor an exact version"
+            raise CannotTravel(f"package {word!r:.80}", reason, "install it, or give name==version", "")
         if word.endswith(SENT):
             self._sent.update(one.name for one in found)
         return modules

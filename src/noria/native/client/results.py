@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import errno
 import importlib
+import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from noria.native.client.remote import NativeRemote
-from noria.native.kit.references import is_returnable
+from noria.native.kit.references import is_returnable, moved
 from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
@@ -19,6 +20,10 @@ from noria.work.guest.decoder import MalformedValue
 from noria.work.results.decode import MalformedResult, decode_result, file_advice, has_raised
 from noria.work.results.decoder import Budget
 from noria.work.results.parts import decode_any
+
+STAYED_BEHIND: Final = (
+    "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
+)
 
 
 def decode_output(
@@ -90,4 +95,7 @@ def _raise(stdout: bytes, classes: dict[str, type], imports: tuple[str, ...]) ->
         # The advice on writing files holds only for the sandbox.
         if type(error) is OSError and error.errno == errno.EROFS and file_advice(error):
             error.__notes__[-1] = "a native call can write only to its working folder, its home and /tmp"
+        path = error.filename.removeprefix(moved("")) if type(error.filename) is str else ""
+        if error.errno == errno.ENOENT and path.startswith("/") and os.path.lexists(path):
+            error.add_note(STAYED_BEHIND)
         raise

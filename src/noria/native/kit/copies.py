@@ -29,17 +29,14 @@ class Changes:
 
     modules: dict[str, ModuleType | None] = field(default_factory=dict)
     """The names in ``sys.modules``, and what they stood for before."""
-    variables: list[tuple[dict[str, Any], str, object]] = field(default_factory=list)
+    variables: list[tuple[dict[str, Any], str]] = field(default_factory=list)
     has_changed_libraries: bool = False
-
-    def leave_rebound(self) -> None:
-        """Let the variables that have got other values outlast the layer."""
-        self.variables = [entry for entry in self.variables if entry[0].get(entry[1]) is entry[2]]
 
     def undo(self) -> None:
         """Remove the layer's modules and variables."""
-        for variables, name, _ in self.variables:
-            variables.pop(name, None)
+        for variables, name in self.variables:
+            if (id(variables), name) not in protected:
+                variables.pop(name, None)
         for name, earlier in self.modules.items():
             module = sys.modules.pop(name, None)
             MODULES.loaded.pop(name, None)
@@ -52,6 +49,8 @@ class Changes:
 
 changes: Final[list[Changes]] = []
 """Those of each loaded layer. The last layer may still be loading."""
+protected: Final[set[tuple[int, str]]] = set()
+"""The variables that the initializer has set, each as the id of its namespace and its name."""
 
 
 class Copy(ModuleType):
@@ -64,8 +63,9 @@ class Copy(ModuleType):
     def __getattr__(self, name: str) -> Any:
         variables = namespace(self)
         if name in self._noria_names and not _is_pickling(sys._getframe(1)):
-            variables[name] = _from_source(self, name)
-            return variables[name]
+            value = _from_source(self, name)
+            put_variable(self, name, value)
+            return value
         if "__getattr__" in self._noria_names and name[:2] != "__":
             # Python has tried that function already if it was sent.
             if "__getattr__" not in variables:
@@ -114,11 +114,11 @@ def make_copy(
 
 
 def put_variable(module: ModuleType, name: str, value: object) -> None:
-    """Give a copy a variable, unless an initializer or an earlier call has set it."""
+    """Give a copy a variable for as long as the current layer lasts, unless the initializer has set it."""
     variables = namespace(module)
-    if name not in variables or type(variables[name]) is misses.Hole:
+    if (id(variables), name) not in protected:
         variables[name] = value
-        changes[-1].variables.append((variables, name, value))
+        changes[-1].variables.append((variables, name))
 
 
 def _is_pickling(frame: FrameType) -> bool:

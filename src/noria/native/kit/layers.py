@@ -7,46 +7,51 @@ pickle may refer to every object of the layers below it.
 
 from __future__ import annotations
 
+import gc
 import io
 import pickle
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from noria.native.kit import copies
-from noria.native.kit.copies import SCRIPT, Changes, namespace
+from noria.native.kit.copies import SCRIPT, Changes, Copy, namespace
 from noria.native.kit.modules import MODULES
 
 _REMEMBER: Final = pickle.NONE + pickle.BINPERSID + pickle.MEMOIZE + pickle.POP
+_END: Final = pickle.NONE + pickle.STOP
 
 
 @dataclass(slots=True)
 class _Layer:
     data: bytes | None
     """The pickle of a kept layer."""
-    objects: list[Any]
-    """The memo of its unpickler, which begins with the objects of the layers below."""
     code: list[Any]
+    memo: pickle.Unpickler | list[Any]
 
-
-class _Unpickler(pickle.Unpickler):
-    """Continues the memo of other unpicklers. A persistent id is None for the next of their objects."""
-
-    def __init__(self, data: bytes, objects: list[Any]) -> None:
-        super().__init__(io.BytesIO(_REMEMBER * len(objects) + data if objects else data))
-        self._objects: Iterator[Any] = iter(objects)
-
-    def persistent_load(self, key: str | None) -> Any:
-        return next(self._objects) if key is None else key
+    def objects(self) -> list[Any]:
+        """Return the memo of its unpickler, which begins with the objects of the layers below."""
+        if not isinstance(self.memo, list):
+            self.memo = list(self.memo.memo.copy().values())
+        return self.memo
 
 
 class Layers:
-    """The loaded layers."""
+    """The loaded layers. The first kept one holds what an initializer names.
+
+    Attributes
+    ----------
+    is_initialised
+        Whether all that the initializer has changed is still loaded.
+    """
 
     def __init__(self) -> None:
         self._layers: list[_Layer] = []
-        self._script_names: set[str] = set()
+        self.is_initialised = False
+        self._initialised_layers = 0
         self.clear()
 
     @property
@@ -61,59 +66,86 @@ class Layers:
         self._layers.append(_Layer(b"", [], []))
         copies.changes.append(Changes())
 
-    def keep(self, kept: list[bytes]) -> int:
-        """Remove all layers except the first of these, and return how many of them are loaded."""
+    def keep(self, kept: list[bytes], *, collects: bool) -> int:
+        """Remove all layers except the first of these, and return how many of them are loaded.
+
+        `collects` frees the removed classes at once, which `__subclasses__` would still show.
+        """
         count = 0
         for layer, data in zip(self._layers[1:], kept, strict=False):
             if layer.data != data:
                 break
             count += 1
+        self._assign_sources()
+        if any(not MODULES.loaded.keys().isdisjoint(one.modules) for one in copies.changes[count + 1 :]):
+            # That module will run again, and its first run may have changed the layers below.
+            count = 0
         self._drop(count + 1)
-        script = sys.modules[SCRIPT]
-        if type(script) is copies.Copy:
-            for name in namespace(script).keys() - self._script_names:
-                del namespace(script)[name]
+        self._forget_globals_of_calls()
+        if collects:
+            gc.collect()
         return count
 
-    def load(self, data: bytes, *, is_kept: bool) -> bool:
-        """Add a layer, and return whether that has changed a library."""
+    def load(self, data: bytes, *, is_kept: bool) -> None:
+        """Add a layer."""
         self._assign_sources()
-        unpickler = _Unpickler(data, self._layers[-1].objects)
-        layer = _Layer(None, [], [])
+        objects = self._layers[-1].objects()
+        unpickler: Any = pickle.Unpickler(io.BytesIO(_REMEMBER * len(objects) + _END + data))
+        # Python offers no way to continue a memo, so a first pickle enters its objects.
+        unpickler.persistent_load = partial(next, iter(objects))
+        unpickler.load()
+        # The client gives the paths that it has moved as persistent ids.
+        unpickler.persistent_load = str
+        layer = _Layer(None, [], unpickler)
         self._layers.append(layer)
         copies.changes.append(Changes())
         layer.code = unpickler.load()
-        layer.objects = list(unpickler.memo.copy().values())
         layer.data = data if is_kept else None
-        if is_kept:
-            self._script_names.update(self.script_variables())
-        return copies.changes[-1].has_changed_libraries
+        if copies.changes[-1].has_changed_libraries:
+            # The initializer has the last word on a library.
+            self.is_initialised = False
 
-    def spoil(self) -> None:
-        """Let the next call load all layers again."""
-        for layer in self._layers[1:]:
-            layer.data = None
-
-    def script_variables(self) -> dict[str, Any]:
-        """Return a copy of the script's variables."""
-        script = sys.modules[SCRIPT]
-        return dict(namespace(script)) if type(script) is copies.Copy else {}
-
-    def protect_changes(self, earlier: dict[str, Any]) -> None:
-        """Let the variables that the initializer has set outlast the call. The script had `earlier` ones."""
-        variables = self.script_variables().items()
-        self._script_names |= {name for name, value in variables if earlier.get(name, earlier) is not value}
-        for layer, changes in zip(self._layers, copies.changes, strict=True):
-            if layer.data is None:
-                changes.leave_rebound()
+    @contextmanager
+    def initialising(self) -> Iterator[None]:
+        """Watch the initializer, so that the variables that it sets outlast the call."""
+        modules = [one for changes in copies.changes for one in map(sys.modules.get, changes.modules)]
+        earlier = [(namespace(one), dict(namespace(one))) for one in modules if type(one) is Copy]
+        try:
+            yield
+        except BaseException:
+            for layer in self._layers[1:]:
+                layer.data = None
+            raise
+        # Whatever a module does that has run from source, it may lie in any layer.
+        is_confined = not MODULES.loaded
+        for variables, before in earlier:
+            for name, value in variables.items():
+                if before.get(name, before) is not value:
+                    copies.protected.add((id(variables), name))
+                    is_confined &= variables["__name__"] in copies.changes[1].modules
+        kept = sum(layer.data is not None for layer in self._layers)
+        self._initialised_layers = 2 if is_confined else kept
+        self.is_initialised = True
 
     def _drop(self, count: int) -> None:
         self._assign_sources()
+        if count < self._initialised_layers:
+            self.is_initialised = False
+            self._initialised_layers = 0
         while len(self._layers) > count:
             self._layers.pop()
             copies.changes.pop().undo()
-        if type(sys.modules[SCRIPT]) is not copies.Copy:
-            self._script_names.clear()
+        if count < 2:
+            copies.protected.clear()
+
+    def _forget_globals_of_calls(self) -> None:
+        """Remove the variables that calls have added to a script which a kept layer holds."""
+        if type(script := sys.modules[SCRIPT]) is Copy:
+            variables = namespace(script)
+            kept = {name for one in copies.changes for owner, name in one.variables if owner is variables}
+            for name in variables.keys() - kept:
+                if name[:2] != "__" and (id(variables), name) not in copies.protected:
+                    del variables[name]
 
     def _assign_sources(self) -> None:
         """Give the modules that have run from source to the highest layer that they may depend on."""

@@ -133,6 +133,9 @@ def _note(describe: Callable[..., str], positional: tuple[Any, ...], named: dict
         if not 0 < len(pattern := describe(*positional, **named)) <= PATTERN_LENGTH_MAX:
             return
         is_own = _is_callers_own(is_listing=describe is _listed)
+        if not is_own and pattern.endswith(".py"):
+            # Libraries look for the source of the functions that call them.
+            return
         known = record.own if is_own else record.libraries
         if is_own is not None and pattern not in known and len(known) < PATTERNS_MAX:
             known[pattern] = None

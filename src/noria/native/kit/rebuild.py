@@ -26,7 +26,10 @@ from noria.native.kit.copies import changes, namespace
 STANDARD_METACLASSES: Final = ("builtins", "abc", "enum", "typing", "typing_extensions")
 """Their work is complete in the attributes of the client's class."""
 KEPT_ATTRIBUTES: Final = ("_abc_impl", "__dict__", "__weakref__")
+LASTING: Final = frozenset({"addHandler", "addFilter"})
+"""A statement that calls one of these would add a second copy if it ran again."""
 
+_repeated: Final[set[tuple[str, CodeType]]] = set()
 _classes: Final[WeakSet[type]] = WeakSet()
 _answers: Final[WeakKeyDictionary[Any, list[Any]]] = WeakKeyDictionary()
 
@@ -140,6 +143,11 @@ def make_instance(kind: type, base: type, arguments: tuple[Any, ...]) -> Any:
     return made(kind, *arguments)
 
 
+def put_dictionary(target: object, attributes: dict[str, Any]) -> None:
+    """Give a plain instance its dictionary."""
+    object.__setattr__(target, "__dict__", attributes)
+
+
 def fill(target: Any, parts: tuple[dict[str, Any], Any, list[Any]]) -> None:
     """Give an instance its attributes, and its items with the methods of its compiled base class."""
     attributes, base, items = parts
@@ -212,8 +220,25 @@ def _is_equal(own: object, copied: object) -> bool:
     return False
 
 
+def make_folders(home: ModuleType, code: CodeType) -> None:
+    """Run a statement by which a module has made a folder. If it fails, so does a call that needs that."""
+    with suppress(Exception):
+        exec(code, namespace(home), {})
+
+
+def make_array_view(base: Any, layout: dict[str, Any], is_writable: bool) -> Any:
+    """Create a NumPy array that shares the memory of `base`."""
+    view = type(base)(buffer=base.ravel("K"), **layout)
+    view.flags.writeable = is_writable and base.flags.writeable
+    return view
+
+
 def repeat(home: ModuleType, code: CodeType, values: dict[str, Any], label: str) -> None:
     """Run a statement by which one of the user's modules has changed a library."""
+    if not LASTING.isdisjoint(code.co_names):
+        if (label, code) in _repeated:
+            return
+        _repeated.add((label, code))
     changes[-1].has_changed_libraries = True
     try:
         exec(code, namespace(home), dict(values))

@@ -44,6 +44,7 @@ class Facts(NamedTuple):
     """For each section that holds a value, the positions in the image's code of what it refers to."""
     seeded: str
     """A module to import first, so that a seed reaches it."""
+    lists_subclasses: bool
 
 
 def split(rest: bytes) -> Sections:

@@ -49,7 +49,6 @@ class Runner:
         self._sources = b""
         self._lines = b""
         self._saved: dict[int, list[bytes]] = {}
-        self._is_initialised = False
         self._own_settings: set[str] = set()
         """The settings that the initializer has changed."""
 
@@ -74,19 +73,16 @@ class Runner:
         if sections[LINES][0] != self._lines:
             self._lines = sections[LINES][0]
             _show(marshal.loads(self._lines))
-        loaded = self._layers.keep(sections[KEPT])
-        if not loaded:
-            self._is_initialised = False
-        if not self._is_initialised or ARGV not in self._own_settings:
+        loaded = self._layers.keep(sections[KEPT], collects=facts.lists_subclasses)
+        if not self._layers.is_initialised or ARGV not in self._own_settings:
             sys.argv[:] = facts.argv
+        settings.restore_attributes(self._own_settings if self._layers.is_initialised else ())
         MODULES.import_libraries()
         for data in sections[KEPT][loaded:]:
-            if self._load(data, is_kept=True):
-                # The initializer has the last word on a library.
-                self._is_initialised = False
+            self._load(data, is_kept=True)
         for data in sections[PASSING]:
             self._load(data, is_kept=False)
-        if not self._is_initialised:
+        if not self._layers.is_initialised:
             self._own_settings.clear()
         wanted: dict[str, Any] = self._value(sections, facts, SETTINGS) if sections[SETTINGS] else {}
         for name, value in wanted.items():
@@ -100,15 +96,15 @@ class Runner:
         self._save_for_children(sections)
         if facts.seeded:
             importlib.import_module(facts.seeded)
-        if sections[INITIALIZER] and not self._is_initialised:
+        if sections[INITIALIZER] and not self._layers.is_initialised:
             initializer, given = self._value(sections, facts, INITIALIZER)
             self._initialise(initializer, given, wanted)
         return self._value(sections, facts, FUNCTION), self._value(sections, facts, ARGUMENTS)
 
-    def _load(self, data: bytes, *, is_kept: bool) -> bool:
+    def _load(self, data: bytes, *, is_kept: bool) -> None:
         """Call `Layers.load`. If that fails, note the class or function at fault."""
         try:
-            return self._layers.load(data, is_kept=is_kept)
+            self._layers.load(data, is_kept=is_kept)
         except (ImportError, MemoryError):
             raise
         except Exception as error:
@@ -125,19 +121,16 @@ class Runner:
             references.code.clear()
 
     def _initialise(self, initializer: Callable[..., object], given: Any, wanted: dict[str, Any]) -> None:
-        earlier = self._layers.script_variables()
         argv = list(sys.argv)
         try:
-            initializer(*given)
+            with self._layers.initialising():
+                initializer(*given)
         except BaseException as error:
             error.add_note("The executor's initializer raised this, so the call did not run.")
-            self._layers.spoil()
             raise
-        self._layers.protect_changes(earlier)
         self._own_settings = {name for name in wanted if repr(settings.read(name)) != repr(wanted[name])}
         if sys.argv != argv:
             self._own_settings.add(ARGV)
-        self._is_initialised = True
 
     def _save_for_children(self, sections: Sections) -> None:
         image = {kind: sections[kind] for kind in (SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS)}

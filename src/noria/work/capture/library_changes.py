@@ -28,10 +28,13 @@ SETTERS: Final = (
     r"set|set_\w+|seterr\w*|set(?:locale|context|firstweekday|recursionlimit|bufsize|attr)|\w*seed\w*"
     r"|(?:un)?register\w*|use|use_\w+|enable\w*|disable\w*|configure\w*|install\w*|patch\w*|add_type"
     r"|rc|rcdefaults|field_size_limit|tzset"
+    r"|parse_config\w*|bind_parameter|DEFINE_\w+|add_\w*(?:constructor|representer|resolver)"
 )
 """The names of functions that change their library."""
 MUTATORS: Final = r"update|append|insert|extend|add|pop|remove|clear|setdefault"
 """The methods that change a library's container."""
+SETTINGS: Final = re.compile("config|settings|options|params|flags", re.IGNORECASE)
+"""The names of objects such as ``jax.config``, which are no containers but have their methods."""
 CONTEXTS: Final = r"\w*context|printoptions|errstate|set|set_\w+"
 """The functions that change their library inside a ``with`` block."""
 CANDIDATE: Final = re.compile(
@@ -252,7 +255,8 @@ def _in_library(module: Any, path: tuple[str, ...], kind: str) -> tuple[ModuleTy
     if kind == CALL and re.fullmatch(MUTATORS, path[-1]):
         # `np.append` changes nothing, but `plt.rcParams.update` does.
         holder = type(vars(module).get(path[0]))
-        return (module, path[:-1]) if issubclass(holder, MutableMapping | list | set) else None
+        is_setting = issubclass(holder, MutableMapping | list | set) or SETTINGS.search(".".join(path[:-1]))
+        return (module, path[:-1]) if is_setting else None
     return module, path
 
 

@@ -144,6 +144,7 @@ class Builder:
         if (recent := self._recent.get(key)) and (image := self._reused(recent, parcels)):
             return image
         plan = Plan(self.origins, replaced=self._replaced, packages=set(self.origins.packages.modules))
+        plan.env = dict(self.setup.env).keys()
         while True:
             try:
                 if built := self._attempt(plan, parcels):
@@ -155,8 +156,26 @@ class Builder:
                 else:
                     _amend(plan, problem, parcels[0].what)
 
-    def extend(self, image: Image, parcel: Parcel) -> Image:
-        """Add what a later value refers to. The rest of the image keeps its earlier state."""
+    def forget(self) -> None:
+        """Let the next images hold nothing of earlier ones, because a jail could not load one."""
+        self._history = ()
+        self._recent = {}
+
+    def extend(self, image: Image, parcels: Sequence[Parcel], parcel: Parcel) -> Image:
+        """Add what a later value refers to. `image` is that of `parcels`, and keeps its earlier state."""
+        extended = self._extended(image, parcel)
+        left_out = extended.plan.left_out.keys() - image.plan.left_out.keys()
+        lacks_files = (
+            package_files.data_files(extended.plan, extended.reach).files.keys() - image.data.files.keys()
+        )
+        if lacks_files or any(one.module in image.reach.copies - {SCRIPT} for one in left_out):
+            # Only a new image can treat a module in another way. It must not show a later state.
+            now = self.build(parcels)
+            if (now.kept, now.passing) == (image.kept, image.passing):
+                return self.build([*parcels, parcel])
+        return extended
+
+    def _extended(self, image: Image, parcel: Parcel) -> Image:
         plan = replace(image.plan, again=dict(image.plan.again), left_out=dict(image.plan.left_out))
         plan.computed = plan.computed | stages.computed_names([parcel], image.reach, plan, with_code=False)
         room = PAYLOAD_BYTES_MAX - sum(map(len, image.pieces))
@@ -201,7 +220,9 @@ class Builder:
         found = stack.reach
         needs = needs_of(plan, found)
         computed = stages.computed_names([*everything, stack.top], found, plan, with_code=True)
-        if not (computed <= plan.computed and needs.own <= plan.packages):
+        viewed = found.arrays & found.viewed
+        if not (computed <= plan.computed and needs.own <= plan.packages and viewed <= plan.viewed):
+            plan.viewed |= viewed
             plan.computed |= computed
             plan.packages |= needs.own
             return None
@@ -216,13 +237,18 @@ class Builder:
         if first or variables or statements or plan.again or plan.folders or (carried and carried.roots):
             layers: list[list[Stage]] = [[partial(stages.roots, first)]] if first else []
             layers += [[partial(stages.variables, layer)] for layer in history]
-            layers += [stages.repeating(statements)] if statements else []
+            changing = [one for one in statements if not one.makes_folder]
+            layers += [stages.repeating(changing)] if changing else []
             if prologue := stages.imports_again(plan, found):
                 layers[:1] = [[*prologue, *(layers[0] if layers else ())]]
             stack = _Stack(plan, parcels[0].what, Reach(), None, room)
             kept = [chunk for layer in layers for chunk in stack.add(KEPT, layer)]
+            if not first and any(one.module == SCRIPT for one in stack.reach.variables):
+                # Other functions must get these variables afresh.
+                self._history = history = ()
             last = [*parcels, carried] if carried else parcels
-            passing = stack.add(PASSING, [partial(stages.roots, last), Walk.mark_the_rest])
+            folders = stages.repeating([one for one in statements if one.makes_folder])
+            passing = stack.add(PASSING, [partial(stages.roots, last), *folders, Walk.mark_the_rest])
             if stack.reach.imports != found.imports or stack.reach.held != found.held:
                 needs = needs_of(plan, stack.reach)
         image = self._image(plan, stack, needs, data, statements, kept, passing, settings, carried)
@@ -248,7 +274,7 @@ class Builder:
         lines = {file: numbered for file, numbered in reach.lines.items() if file not in whole}
         groups = [*sources, *section(LINES, marshal.dumps(lines, 2))], kept, passing
         pieces = tuple(piece for chunks in groups for piece in pieces_of(chunks) if piece)
-        argv = libraries.arguments_of(reach, needs.imported)
+        argv = libraries.arguments_of(reach)
         image = Image(
             plan,
             reach,
@@ -320,7 +346,7 @@ class Builder:
             return None
         if not recent.snapshot.is_current(libraries.settings_of(image.plan, image.reach)):
             return None
-        if libraries.arguments_of(image.reach, image.needs.imported) != image.argv:
+        if libraries.arguments_of(image.reach) != image.argv:
             return None
         try:
             self._warn_of_libraries(image)

@@ -64,7 +64,8 @@ def traits_of(kind: type) -> Traits:
     members = {name: member for one in classes for name, member in vars(one).items()}
     slots = {name: member for name, member in members.items() if type(member) is MemberDescriptorType}
     is_enum = issubclass(kind, enum.Enum)
-    is_direct = base in (*VALUES, *MAPPINGS, list, set) or base.__basicsize__ == object.__basicsize__
+    root = BaseException if issubclass(base, BaseException) else object
+    is_direct = base in (*VALUES, *MAPPINGS, list, set) or base.__basicsize__ == root.__basicsize__
     has_protocol = not is_enum and not PROTOCOL.isdisjoint(members)
     return Traits(base, slots, is_enum, is_direct, has_protocol, members.get("__hash__") is not None)
 
@@ -90,10 +91,16 @@ def reduce_directly(value: Any, traits: Traits) -> Reduced | None:
             attributes["default_factory"] = value.default_factory
     elif base in (list, set):
         items = list(base.__iter__(value))
+    elif traits.is_direct and issubclass(base, BaseException):
+        attributes["args"] = value.args
     elif traits.is_enum and not traits.is_direct:
         arguments = base.__reduce__(value)[1]
     elif not traits.is_direct:
         return None
+    if base is object and attributes.keys() == {"__dict__"}:
+        # Each further tuple would lower the depth that a chain of such objects may have.
+        shell = type(value), base, ()
+        return rebuild.make_instance, shell, attributes["__dict__"], None, None, rebuild.put_dictionary
     state = attributes, base, items
     return rebuild.make_instance, (type(value), base, arguments), state, None, None, rebuild.fill
 

@@ -262,6 +262,8 @@ class Layer(pickle.Pickler):
         return direct
 
     def _by_protocol(self, value: Any) -> Reduced:
+        if type(value) is namespace(sys.modules.get("numpy")).get("ndarray") and (view := self._view(value)):
+            return view
         notes = self._reach.notes
         reduced = reducers.reduce_state(value) or reducers.reduce_object(value, notes, self._plan.origins)
         if type(value) is object or reduced is None:
@@ -274,6 +276,19 @@ class Layer(pickle.Pickler):
             self._ready.add(id(maker))
             return rebuild.call, (maker, reduced[1], {}, Later(self._catch_up)), *reduced[2:]
         return reduced
+
+    def _view(self, array: Any) -> Reduced | None:
+        """Reduce a NumPy array as a view, if the array whose memory it shares travels too."""
+        base = array.base
+        self._reach.arrays.add(id(array))
+        if type(base) is not type(array) or base.dtype.hasobject or not base.flags.forc or not array.size:
+            return None
+        self._reach.viewed.add(id(base))
+        if id(base) not in self._plan.viewed:
+            return None
+        offset = array.__array_interface__["data"][0] - base.__array_interface__["data"][0]
+        layout = {"shape": array.shape, "dtype": array.dtype, "offset": offset, "strides": array.strides}
+        return rebuild.make_array_view, (base, layout, array.flags.writeable)
 
     def _unique(self, value: Any) -> Reduced:
         """Reduce an object of the user's that pickles as a name."""

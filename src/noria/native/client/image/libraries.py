@@ -19,6 +19,7 @@ from noria.native.kit import settings
 from noria.work.capture.library_changes import (
     ASSIGNMENT,
     HARMLESS,
+    REMEDY,
     Change,
     has_run,
     library_changes,
@@ -27,14 +28,15 @@ from noria.work.capture.library_changes import (
 
 PARSERS: Final = frozenset({"argv", "parse_args", "parse_known_args", "parse_intermixed_args", "docopt"})
 THE_JAILS_OWN: Final = re.compile(r"sys\.(argv|path|modules|std\w+|\w+hook)|os\.environ")
+CONFIGURATIONS: Final = {settings.RESOLVERS: "omegaconf", settings.HYDRA: "hydra.core.hydra_config"}
+"""Settings that the libraries make themselves, each with the module that holds it."""
 DRAWS: Final = re.compile(r"rand|shuffle|sample|choice|normal|uniform|permutation")
 SEED_REMEDY: Final = "each call draws its own numbers, so pass seed= to the executor, or seed in the function"
 
 
-def arguments_of(reach: Reach, imported: imports.Closure) -> list[str]:
+def arguments_of(reach: Reach) -> list[str]:
     """Return a call's ``sys.argv``. The arguments may be secret, so they travel only if code reads them."""
-    names = (reach.names, *(text.uses.names for text in imported.texts.values()))
-    is_read = any(not PARSERS.isdisjoint(each) for each in names)
+    is_read = not PARSERS.isdisjoint(reach.names)
     return [str(word) for word in (sys.argv if is_read else sys.argv[:1])]
 
 
@@ -46,14 +48,17 @@ def settings_of(plan: Plan, reach: Reach) -> dict[str, Any]:
     if "logging" in reach.libraries:
         names += [settings.DISABLED, *(settings.LOGGER + name for name in sorted(_loggers(plan, reach)))]
     found = {name: settings.read(name) for name in names}
-    for change in written_changes(reach.libraries | {"builtins", "sys"}):
-        name = _setting_of(change)
-        if name and name not in found and _is_wanted(change, reach):
-            with suppress(Exception):
-                value = settings.read(name)
-                Parcel(value, name, plan.origins)
-                if not (isinstance(value, str | bytes) and SECRET.search(change.path[-1])):
-                    found[name] = value
+    changes = written_changes(reach.libraries | {"builtins", "sys"})
+    optional = [_setting_of(change) for change in changes if _is_wanted(change, reach)]
+    optional += [settings.ATTRIBUTE + name for name in sorted(reach.patches)]
+    if not reach.libraries.isdisjoint(("omegaconf", "hydra")):
+        optional += [name for name, module in CONFIGURATIONS.items() if module in sys.modules]
+    for name in filter(None, dict.fromkeys(optional)):
+        with suppress(Exception):
+            value = settings.read(name)
+            Parcel(value, name, plan.origins)
+            if not (isinstance(value, str | bytes) and SECRET.search(name.rpartition(":")[2])):
+                found[name] = value
     return found
 
 
@@ -61,6 +66,8 @@ def _setting_of(change: Change) -> str:
     """Return the name of the setting that a statement changes; nothing if it cannot be read."""
     if change.name in settings.PAIRS:
         return change.name
+    if change.name.startswith("omegaconf.") and change.path[-1].endswith("resolver"):
+        return settings.RESOLVERS
     if change.statement.kind != ASSIGNMENT or THE_JAILS_OWN.fullmatch(change.name):
         return ""
     return f"{settings.ATTRIBUTE}{change.module.__name__}:{'.'.join(change.path)}"
@@ -127,7 +134,10 @@ def left_behind(
                     raise Uncopyable(Variable(caller, change.statement.function), reason)
             else:
                 yield change.message()
-    for module in dict.fromkeys(one.module for one in statements):
+    for name in sorted(reach.patches):
+        if settings.ATTRIBUTE + name not in carried:
+            yield f"{name.replace(':', '.')} is patched only in this process, and not in a call: {REMEDY}"
+    for module in dict.fromkeys(one.module for one in statements if not one.makes_folder):
         if imports.may_be_edited(module):
             yield (
                 f"the top level of {module} changes a library, and its file may have been edited since its "

@@ -36,8 +36,9 @@ def check_misses(missed: Sequence[Miss], builder: Builder, function: str, *, has
             remedy = _naming(name) if reason == UNNAMED else "create it in the function or in initializer="
             raise CannotTravel(name, reason, remedy, function)
         if kind == misses.BROKEN:
-            package = name.partition(".")[0] if name and not name.startswith(SCRIPT) else "package"
-            remedy = f"let calls import its module with fresh=[{package!r}]"
+            builder.forget()
+            package = repr(name.partition(".")[0]) if name and not name.startswith(SCRIPT) else "..."
+            remedy = f"let calls import its module with fresh=[{package}]"
             raise CannotTravel(name or "the image", f"a jail cannot rebuild it ({reason})", remedy, function)
         if kind == misses.ATTRIBUTE and variable in namespace(sys.modules.get(module)):
             if has_raised:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from collections.abc import Collection
 from typing import Final
 
+from noria.client.job.warnings import warn_of_job
 from noria.native.client import imports
 from noria.native.client.image.plan import Plan, Reach
 from noria.native.client.image.statements import Statement
@@ -28,12 +28,17 @@ class Notices:
     def warn(self, message: str, category: type[Warning] = SandboxWarning) -> None:
         """Warn that a call may differ from the script."""
         if message not in self._warned and len(self._warned) < WARNINGS_MAX:
-            warnings.warn(message, category, stacklevel=1)
+            warn_of_job(message, category)
             self._warned.add(message)
 
     def warn_of_variable(self, name: str) -> None:
         """Warn if this process has an environment variable that a call lacks."""
-        if name in os.environ and not JAILS_OWN.fullmatch(name) and name not in self._given:
+        if (
+            name.isprintable()
+            and name in os.environ
+            and not JAILS_OWN.fullmatch(name)
+            and name not in self._given
+        ):
             self.warn(f"a call reads ${name}, which it lacks: pass it with env=, or as an argument")
 
     def warn_of_plan(self, plan: Plan, reach: Reach, statements: list[Statement]) -> None:
@@ -57,7 +62,13 @@ class Notices:
         for variable, reason in plan.left_out.items():
             if variable.is_cache:
                 self.warn(f"{variable} stays behind ({reason}), so calls compute its entries again")
+        for name in sorted(reach.numbered_sets):
+            self.warn(
+                f"a call lists the set {name}, whose texts have another order there: use sorted({name})"
+            )
         if not reach.names.isdisjoint(("environ", "getenv")):
-            # A repeated statement may set the variable.
-            for text in sorted(reach.texts.difference(*(one.uses.texts for one in statements))):
-                self.warn_of_variable(text)
+            for text in sorted(reach.texts):
+                # A repeated statement may give the variable the value that it has here.
+                pair = {text, os.environ.get(text)} if text.isprintable() else {text}
+                if not any(pair <= one.uses.texts for one in statements):
+                    self.warn_of_variable(text)

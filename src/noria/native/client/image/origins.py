@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
+from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
@@ -43,13 +44,13 @@ class Origins:
     """
 
     def __init__(self, packages: Iterable[str] = (), fresh: Iterable[str] = ()) -> None:
-        names = (packages,) if isinstance(packages, str) else tuple(packages)
+        names = _names("packages", packages)
         self.packages = Packages(names)
         self.has_packages = bool(names)
-        self.fresh = (fresh,) if isinstance(fresh, str) else tuple(fresh)
+        self.fresh = _names("fresh", fresh)
         for name in self.fresh:
             is_name = isinstance(name, str) and all(map(str.isidentifier, name.split(".")))
-            if not is_name or name == SCRIPT or not (name in sys.modules or places(name.partition(".")[0])):
+            if not is_name or name == SCRIPT or not _exists(name):
                 raise InvalidOption(
                     "fresh", f"names modules or packages that you can import, not {name!r:.80}"
                 )
@@ -117,6 +118,19 @@ def library_name(value: object, origins: Origins) -> str:
             if one is value:
                 return f"{place}:{name}"
     return ""
+
+
+def _names(option: str, given: Iterable[str]) -> tuple[str, ...]:
+    if isinstance(given, Mapping) or not isinstance(given, Iterable):
+        raise TypeError(f'{option} is a list of names, such as ["lab"], not {given!r:.40}')
+    return (given,) if isinstance(given, str) else tuple(given)
+
+
+def _exists(name: str) -> bool:
+    """Whether a module is loaded or has a file. Nothing is imported."""
+    top, *inner = name.split(".")
+    paths = (Path(place, *inner) for place in places(top))
+    return name in sys.modules or any(path.exists() or path.with_suffix(".py").exists() for path in paths)
 
 
 def _hides_standard_module(top: str) -> bool:

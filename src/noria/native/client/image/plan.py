@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, fields
 from typing import Any, NamedTuple
 
@@ -75,6 +75,10 @@ class Plan:
         The packages that travel with all their modules.
     computed
         The dotted names in the call's data, which its code may import.
+    viewed
+        The ids of the NumPy arrays whose views stay views.
+    env
+        The names of the environment variables that calls get.
     folders
         The folders of the packages that bring their data. They have another path in the jail.
     sends_whole
@@ -90,6 +94,8 @@ class Plan:
     replaced: set[Variable] = field(default_factory=set)
     packages: set[str] = field(default_factory=set)
     computed: set[str] = field(default_factory=set)
+    viewed: set[int] = field(default_factory=set)
+    env: Collection[str] = ()
     folders: tuple[str, ...] = ()
     sends_whole: bool = True
     _ways: dict[str, Way] = field(default_factory=dict)
@@ -124,6 +130,8 @@ class Reach:
         The sent variables that belong to a module.
     values
         What the variables, closures and defaults hold.
+    arrays, viewed
+        The ids of its NumPy arrays, and of those whose memory these share.
     held
         The user's modules that code imports, or refers to as objects.
     whole
@@ -132,6 +140,10 @@ class Reach:
         The modules whose functions use `globals` or `eval`.
     readers
         The packages whose code uses ``__file__`` or ``__path__``.
+    patches
+        The variables of libraries that the user has replaced, each as ``module:name``.
+    numbered_sets
+        The sets of texts whose order matters to the code.
     running
         The modules that the jail may import from their source.
     libraries
@@ -151,11 +163,15 @@ class Reach:
     variables: list[Variable] = field(default_factory=list)
     values: list[object] = field(default_factory=list)
     classes: list[type] = field(default_factory=list)
+    arrays: set[int] = field(default_factory=set)
+    viewed: set[int] = field(default_factory=set)
     imports: set[str] = field(default_factory=set)
     held: set[str] = field(default_factory=set)
     whole: set[str] = field(default_factory=set)
     searched: set[str] = field(default_factory=set)
     readers: set[str] = field(default_factory=set)
+    patches: set[str] = field(default_factory=set)
+    numbered_sets: set[str] = field(default_factory=set)
     running: dict[str, Text] = field(default_factory=dict)
     libraries: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)

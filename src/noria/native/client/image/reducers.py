@@ -37,6 +37,7 @@ from noria.work.science_guest.libraries import LIBRARIES
 CACHED: Final = type(cache(len))
 TYPE_VARIABLES: Final = ("TypeVar", "ParamSpec", "TypeVarTuple", "TypeAliasType")
 MARKERS_MAX: Final = 4096
+VIEWS: Final = {type(getattr({}, name)()): name for name in ("keys", "values", "items")}
 DISPATCH: Final = cloudpickle.Pickler.dispatch_table
 
 Reduced = tuple[Any, ...]
@@ -120,6 +121,12 @@ def reduce_state(value: Any) -> Reduced | None:
         return _thread.allocate_lock, ()
     if kind is _thread.RLock and repr(value).startswith("<unlocked"):
         return _thread.RLock, ()
+    if (
+        kind is namespace(decimal := sys.modules.get("decimal")).get("Context")
+        and decimal
+        and value is decimal.getcontext()
+    ):
+        return decimal.getcontext, ()
     if kind is threading.local:
         if threading.current_thread().name.startswith("noria-"):
             raise TypeError("another thread submits this call, and cannot read the values of yours")
@@ -131,6 +138,8 @@ def reduce_state(value: Any) -> Reduced | None:
     if kind is MappingProxyType and type(viewed := gc.get_referents(value)[0]) is dict:
         # The view must follow its dictionary, unless that is a class's.
         return None if "__module__" in viewed else (rebuild.make_view, (viewed,))
+    if kind in VIEWS:
+        return getattr(dict, VIEWS[kind]), (gc.get_referents(value)[0],)
     if kind is contextvars.ContextVar:
         default = {}
         with suppress(LookupError):

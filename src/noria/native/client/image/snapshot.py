@@ -58,7 +58,16 @@ class Snapshot:
         self._classes = [one for one in reach.code if issubclass(type(one), type)]
         self._caches = [one for one in reach.code if type(one) is CACHED]
         self._parts = self._read()
-        self._data = [part for part in self._parts if not is_light(part) and type(part) not in FIXED]
+        # A library's data does not travel.
+        foreign = {
+            id(variables.get(name))
+            for variables, names in reach.looked_up.values()
+            for name in names
+            if (id(variables), name) not in reach.sent
+        }
+        foreign -= set(map(id, reach.values))
+        data = (part for part in self._parts if id(part) not in foreign and type(part) not in FIXED)
+        self._data = [part for part in data if not is_light(part)]
         self._facts = self._read_facts(settings)
 
     def is_current(self, settings: dict[str, Any]) -> bool:

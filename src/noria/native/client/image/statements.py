@@ -8,19 +8,21 @@ from __future__ import annotations
 import ast
 import copy
 import logging
+import os
 import pkgutil
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
-from pathlib import Path
+from pathlib import Path, PurePath
 from types import CodeType
 from typing import Any, Final, NamedTuple
 
 from noria.native.client import imports
 from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
-from noria.native.client.image.plan import Plan, Reach, Step
+from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
 from noria.native.client.image.uses import Uses, scan
 from noria.native.client.image.walk import Put, Walk, is_light
 from noria.native.client.pickling import CODE
@@ -30,15 +32,19 @@ from noria.work.capture.library_changes import (
     SETTERS,
     written_changes,
 )
+from noria.work.capture.origins import attribute_of
 
 NEVER_REPEATED: Final = re.compile(
     r".*seed\w*|(os(?!\.environ)|sys(?!\.set)|multiprocessing|threading|atexit|signal|decimal)\..*|.*\.setLevel"
+    r"|omegaconf\..*resolver"
 )
 """Each call has its own seeds and its own process, and `libraries.settings_of` carries the rest."""
 OF_THE_PROCESS: Final = re.compile(
     r"logging\.(basicConfig|captureWarnings|addLevelName|config\..*|.*\.(addHandler|addFilter|propagate))"
-    r"|warnings\.\w*filter\w*|os\.environ.*|copyreg\..*"
+    r"|warnings\.\w*filter\w*|os\.environ.*|copyreg\..*|signal\.signal"
 )
+FOLDER_MAKERS: Final = frozenset({"mkdir", "makedirs"})
+OWN_SCOPES: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.Lambda, ast.comprehension)
 OUTPUT: Final = re.compile(
     r"save|dump|show|plot|figure|close|to_|write|print|download|load|log|info|debug|warn|error|main|run|start"
 )
@@ -46,11 +52,21 @@ OUTPUT: Final = re.compile(
 
 
 class Statement(NamedTuple):
-    """A statement of a module's top level, without its parts that do not change a library."""
+    """A statement of a module's top level, without its parts that do not change a library.
+
+    Attributes
+    ----------
+    constants
+        The literals that it reads, as they were at the import.
+    makes_folder
+        Whether it makes a folder instead, which each call needs anew.
+    """
 
     module: str
     code: CodeType
     uses: Uses
+    constants: dict[str, object]
+    makes_folder: bool
     line: int
     last_line: int
 
@@ -67,13 +83,16 @@ class Statement(NamedTuple):
     def repeat(self, walk: Walk) -> None:
         """Let the jail run it."""
         variables = namespace(sys.modules[self.module])
+        if self.makes_folder:
+            walk.data_steps.append(Put(None, Step(rebuild.make_folders, walk.home(variables), self.code)))
+            return
         # A variable may hold a copy of the library's object.
         names = {
             chain.root: library_name(variables.get(chain.root), walk.plan.origins)
             for chain in self.uses.globals
         }
         values = {root: Step(pkgutil.resolve_name, name) for root, name in names.items() if name}
-        step = Step(rebuild.repeat, walk.home(variables), self.code, values, self.label)
+        step = Step(rebuild.repeat, walk.home(variables), self.code, self.constants | values, self.label)
         walk.data_steps.append(Put(None, step))
 
 
@@ -87,12 +106,19 @@ def statements_of(plan: Plan, reach: Reach, imported: imports.Closure) -> list[S
     others = (one.home.__name__ for one in changes if "register" not in one.path[-1])
     names = {*reach.copies, *imported.texts, *others} - {SCRIPT}
     modules = [name for name in sorted(names) if plan.way(name) is Way.COPY]
-    found = {}
+    found: dict[str, list[Statement]] = {}
     for name in modules:
         text = imported.texts.get(name) or imports.read_quietly(name)
-        if text is not None and _candidates(text.tree):
-            chooser = _Chooser(name, plan, None if name in imported.texts else reach.libraries)
-            found[name] = [_compiled(name, text, node) for node in chooser.kept(_candidates(text.tree))]
+        if text is None or not _candidates(text.tree):
+            continue
+        chooser = _Chooser(name, plan, None if name in imported.texts else reach.libraries)
+        for node in chooser.kept(_candidates(text.tree)):
+            statement = _compiled(name, text, node)
+            if not (later := _assigned_later(text.tree, node, statement)):
+                found.setdefault(name, []).append(statement)
+            elif name in imported.texts and not statement.makes_folder:
+                reason = f"it changes a library, with an earlier value of {later}"
+                raise Uncopyable(Variable(name, f"<line {statement.line}>"), reason)
     order = [name for name in sys.modules.copy() if name in found] if len(found) > 1 else found
     return [statement for name in order for statement in found[name]]
 
@@ -101,18 +127,67 @@ def statements_of(plan: Plan, reach: Reach, imported: imports.Closure) -> list[S
 def _candidates(tree: ast.Module) -> list[ast.stmt]:
     def may_count(node: ast.stmt) -> bool:
         inner = (one for one in ast.iter_child_nodes(node) if isinstance(one, ast.stmt))
-        return any(_targets(node)) or (
-            isinstance(node, ast.If | ast.For | ast.Try) and any(map(may_count, inner))
-        )
+        return any(_targets(node)) or (_is_block(node) and any(map(may_count, inner)))
 
     return list(filter(may_count, tree.body))
+
+
+def _is_block(node: ast.stmt) -> bool:
+    """Whether the changes inside a statement outlast it."""
+    if isinstance(node, ast.With):
+        return all(_path(item.context_expr)[-1] == "suppress" for item in node.items)
+    return isinstance(node, ast.If | ast.For | ast.Try)
 
 
 def _compiled(module: str, text: imports.Text, node: ast.stmt) -> Statement:
     package = str(namespace(sys.modules[module]).get("__package__") or "")
     tree = ast.fix_missing_locations(ast.Module([node], []))
     code, uses = _compiled_text(ast.unparse(tree), text.source.file, package)
-    return Statement(module, code, uses, node.lineno, node.end_lineno or node.lineno)
+    names = {chain.root for chain in uses.globals}
+    constants = {name: value for name, value in _constants(text.tree).items() if name in names}
+    makes_folder = not FOLDER_MAKERS.isdisjoint(uses.names)
+    return Statement(module, code, uses, constants, makes_folder, node.lineno, node.end_lineno or node.lineno)
+
+
+def _assigned_later(tree: ast.Module, node: ast.stmt, statement: Statement) -> str:
+    """Return a name that a statement reads, and to which the top level gives another value afterwards."""
+    own = {
+        (one.id, one.lineno)
+        for one in ast.walk(node)
+        if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)
+    }
+    read = {chain.root for chain in statement.uses.globals}
+    for name, line in _assignments(tree):
+        is_inside = line <= statement.last_line
+        is_own = any(name == one for one, _ in own) and (not is_inside or (name, line) in own)
+        if name in read and line > statement.line and not is_own:
+            return name
+    return ""
+
+
+@lru_cache(maxsize=1024)
+def _assignments(tree: ast.Module) -> list[tuple[str, int]]:
+    """Return each name that a module's top level assigns, with the line."""
+    found = []
+    nodes: list[ast.AST] = [tree]
+    for node in nodes:
+        if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load):
+            found.append((node.id, node.lineno))
+        elif not isinstance(node, OWN_SCOPES):
+            nodes += ast.iter_child_nodes(node)
+    return found
+
+
+@lru_cache(maxsize=1024)
+def _constants(tree: ast.Module) -> dict[str, object]:
+    """Return the names that a module's top level assigns only once, to a literal."""
+    counts = Counter(name for name, _ in _assignments(tree))
+    found: dict[str, object] = {}
+    for node in tree.body:
+        match node:
+            case ast.Assign([ast.Name(name)], ast.Constant(value)) if counts[name] == 1:
+                found[name] = value
+    return found
 
 
 @lru_cache(maxsize=1024)
@@ -128,6 +203,8 @@ def _targets(node: ast.stmt) -> Iterator[ast.expr]:
             yield call
         case ast.Assign([ast.Subscript() | ast.Attribute() as target]):
             yield target
+        case ast.Assign([ast.Name()], ast.Call() as call) if "register" in _path(call)[-1]:
+            yield call
         case ast.FunctionDef(decorator_list=decorators) | ast.ClassDef(decorator_list=decorators):
             yield from (one for one in decorators if "register" in _path(one)[-1])
 
@@ -156,10 +233,10 @@ class _Chooser:
         return [one for node in nodes for one in self._kept(node)]
 
     def _kept(self, node: ast.stmt) -> Iterator[ast.stmt]:
-        if isinstance(node, ast.If | ast.For | ast.Try):
-            block = copy.copy(node)
-            body = self.kept(node.body)
-            block.orelse = self.kept(node.orelse)
+        if _is_block(node):
+            block: Any = copy.copy(node)
+            body = self.kept(block.body)
+            block.orelse = self.kept(getattr(node, "orelse", []))
             if body or block.orelse:
                 block.body = body or [ast.Pass()]
                 if isinstance(block, ast.Try):
@@ -180,13 +257,19 @@ class _Chooser:
 
     def _changes_library(self, target: ast.expr) -> bool:
         root, *rest = _path(target)
+        if rest and rest[-1] in FOLDER_MAKERS and self._libraries is None:
+            value = self._variables.get(root)
+            return value is os or value is Path or issubclass(type(value), PurePath)
         start = self._library_name(self._variables.get(root))
         name = ".".join((start, *rest))
         top = name.partition(".")[0]
+        if OF_THE_PROCESS.fullmatch(name):
+            is_given = any(
+                isinstance(one, ast.Constant) and one.value in self._plan.env for one in ast.walk(target)
+            )
+            return self._libraries is None and not is_given
         if not start or NEVER_REPEATED.fullmatch(name) or name in settings.PAIRS:
             return False
-        if OF_THE_PROCESS.fullmatch(name):
-            return self._libraries is None
         if self._libraries is not None and top not in self._libraries:
             return False
         if isinstance(target, ast.Subscript):
@@ -200,8 +283,14 @@ class _Chooser:
         if self._libraries is not None or top in sys.stdlib_module_names or OUTPUT.search(last):
             return False
         # The call may change its arguments, which the image holds in their changed state.
-        names = (one.id for one in ast.walk(target) if isinstance(one, ast.Name) and one.id != root)
-        return all(is_light(self._variables.get(name)) for name in names)
+        paths = (_path(one) for one in ast.walk(target) if isinstance(one, ast.Name | ast.Attribute))
+        return all(self._is_light(path) for path in paths if path[0] != root)
+
+    def _is_light(self, path: list[str]) -> bool:
+        value = self._variables.get(path[0])
+        for name in path[1:]:
+            value = attribute_of(value, name) if is_light(value) else value
+        return is_light(value)
 
     def _library_name(self, value: Any) -> str:
         """Return the dotted name of a module, function, class or object of a library; otherwise nothing."""

@@ -11,11 +11,14 @@ from types import CodeType
 from typing import Final, NamedTuple
 
 TEXT_MAX: Final = 200
+SYS_MODULES: Final = "sys.modules"
+"""Stands among the names, because ``modules`` alone is also a method of PyTorch."""
 GLOBAL_READS: Final = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS", "DELETE_GLOBAL"})
 LOCAL_READS: Final = ("LOAD_FAST", "LOAD_DEREF", "LOAD_CLASSDEREF", "LOAD_FROM_DICT_OR_DEREF")
 STORES: Final = ("STORE_FAST", "STORE_NAME", "STORE_GLOBAL", "STORE_DEREF")
 ATTRIBUTE_READS: Final = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 ATTRIBUTE_WRITES: Final = frozenset({"STORE_ATTR", "DELETE_ATTR"})
+NUMBERING: Final = ("enumerate", "list", "tuple", "zip")
 WITHOUT_EFFECT: Final = frozenset({"EXTENDED_ARG", "COPY", "NOP"})
 
 
@@ -46,6 +49,8 @@ class Uses:
         Those of `imports` that are outside its functions.
     imported
         The chains that start at a module which it imports. Their root is the module's name.
+    numbered
+        Those of `globals` whose items get positions, as in ``enumerate(WORDS)``.
     names
         All its names of globals and attributes.
     texts
@@ -58,6 +63,7 @@ class Uses:
     imports: dict[str, None] = field(default_factory=dict)
     eager_imports: dict[str, None] = field(default_factory=dict)
     imported: dict[Chain, None] = field(default_factory=dict)
+    numbered: dict[Chain, None] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
 
@@ -80,6 +86,8 @@ def scan(code: CodeType, package: str) -> Uses:
             elif step.opname in GLOBAL_READS:
                 chains.append(_chain(step.argval, steps, position))
                 uses.globals[chains[-1]] = None
+                if _is_numbered(steps, position):
+                    uses.numbered[chains[-1]] = None
             elif any(read in step.opname for read in LOCAL_READS):
                 # Newer versions of Python join two instructions, and give both names.
                 *others, name = step.argval if type(step.argval) is tuple else [step.argval]
@@ -91,6 +99,8 @@ def scan(code: CodeType, package: str) -> Uses:
             uses.cells[chain] = None
         for alias in aliases.get(chain.root, ()):
             uses.imported[Chain(alias.root, alias.attributes + chain.attributes, chain.escapes)] = None
+    if any((one.root, *one.attributes[:1]) == ("sys", "modules") for one in (*chains, *uses.imported)):
+        uses.names.add(SYS_MODULES)
     return uses
 
 
@@ -109,6 +119,11 @@ def _texts(constants: tuple[object, ...] | frozenset[object]) -> Iterator[str]:
             yield from _texts(constant)
 
 
+def _is_numbered(steps: list[dis.Instruction], position: int) -> bool:
+    before = [step.argval for step in steps[max(0, position - 2) : position] if step.opname in GLOBAL_READS]
+    return steps[position - 1].argval in NUMBERING and "sorted" not in before
+
+
 def _chain(root: str, steps: list[dis.Instruction], position: int) -> Chain:
     """Return the chain that begins with the instruction at `position`."""
     attributes: list[str] = []
@@ -120,7 +135,7 @@ def _chain(root: str, steps: list[dis.Instruction], position: int) -> Chain:
         end += 1
     last = steps[end]
     if last.opname in ATTRIBUTE_WRITES:
-        return Chain(root, tuple(attributes), False)
+        return Chain(root, (*attributes, last.argval), False)
     is_lookup = position > 0 and steps[position - 1].argval in ("getattr", "hasattr")
     if is_lookup and last.opname == "LOAD_CONST" and type(last.argval) is str:
         # Further instructions would compute a name from this text.

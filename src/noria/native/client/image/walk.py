@@ -20,9 +20,10 @@ from noria.native.client import imports
 from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
 from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
 from noria.native.client.image.reducers import is_type_variable
-from noria.native.client.image.uses import Chain, Uses
+from noria.native.client.image.uses import SYS_MODULES, Chain, Uses
 from noria.native.client.pickling import CODE
 from noria.native.kit import copies, misses, rebuild
+from noria.native.kit.references import global_name
 
 NUMBERS: Final = (NoneType, bool, int, float, complex)
 ATOMS: Final = frozenset({*NUMBERS, str, bytes})
@@ -34,7 +35,7 @@ OF_THE_IMPORT: Final = frozenset(
 )
 LOCATIONS: Final = frozenset({"__file__", "__path__"})
 SEARCHES: Final = frozenset({"globals", "eval", "exec"})
-IMPORTERS: Final = frozenset({"import_module", "__import__", "resolve_name", "run_module", "modules"})
+IMPORTERS: Final = frozenset({"import_module", "__import__", "resolve_name", "run_module", SYS_MODULES})
 """The names with which code finds a module by a text."""
 EVALUATORS: Final = frozenset({"query", "eval", "evaluate"})
 """The functions of pandas and numexpr that read their caller's globals."""
@@ -168,7 +169,7 @@ class Walk:
             value = Step(misses.Hole, str(variable), self.plan.left_out[variable])
         else:
             self.note_value(value)
-        sent = self._library_object(value) or self.in_place_of(value)
+        sent = self._library_object(variable, value) or self.in_place_of(value)
         self.put(owner, Step(copies.put_variable, self.home(variables), name, sent), value, is_variable=True)
 
     def note_value(self, value: object) -> None:
@@ -177,9 +178,12 @@ class Walk:
         if issubclass(type(value), PurePath) or (type(value) is str and value[:1] == "/"):
             self.reach.notes.paths.add(str(value))
 
-    def _library_object(self, value: object) -> Step | None:
+    def _library_object(self, variable: Variable, value: object) -> Step | None:
         """Return the step for a library's own object, such as ``rcParams``, that the user has imported."""
-        if is_light(value) or not (name := library_name(value, self.plan.origins)):
+        if is_light(value):
+            return None
+        name = library_name(value, self.plan.origins) or self._imported_name(variable, value)
+        if not name:
             return None
         self.follow_import(name.partition(":")[0])
         return Step(
@@ -187,6 +191,15 @@ class Walk:
             name,
             [value] if not name.startswith("sys:") and _has_pickle(value) else [],
         )
+
+    def _imported_name(self, variable: Variable, value: object) -> str:
+        """Return the name of an object that a module has bound with ``from library import name``."""
+        text = None if variable.module == SCRIPT else imports.read_quietly(variable.module)
+        for root, attributes, _ in text.uses.imported if text else ():
+            is_there = attributes and namespace(sys.modules.get(root)).get(attributes[0]) is value
+            if is_there and self.plan.way(root) is Way.LIBRARY and not global_name(value):
+                return f"{root}:{attributes[0]}"
+        return ""
 
     def _update(self, variables: dict[str, Any], variable: Variable, value: Any) -> None:
         """Carry plain changes into a module that is imported again."""
@@ -250,6 +263,12 @@ class Walk:
         self._follow_imports(uses, str(variables.get("__name__")))
         for chain in uses.globals:
             self.follow_global(variables, chain)
+        for chain in uses.numbered:
+            value: Any = variables.get(chain.root)
+            for name in chain.attributes:
+                value = namespace(value).get(name)
+            if type(value) in (set, frozenset) and len(value) > 1 and type(next(iter(value))) is str:
+                self.reach.numbered_sets.add(".".join((chain.root, *chain.attributes)))
         for name in uses.stored:
             self.variable(variables, name)
         is_searching = any(chain.root in SEARCHES and chain.root not in variables for chain in uses.globals)
@@ -257,7 +276,7 @@ class Walk:
             self.whole(variables)
             if self.way(variables) is Way.COPY:
                 self.reach.searched.add(variables["__name__"])
-        elif {"modules", "__name__"} <= uses.names:
+        elif {SYS_MODULES, "__name__"} <= uses.names:
             self.whole(variables)
         is_evaluating = not EVALUATORS.isdisjoint(uses.names)
         for text in sorted(uses.texts):
@@ -287,12 +306,22 @@ class Walk:
                 self.reach.readers.add(inner.partition(".")[0])
             if self.way(variables) is not Way.LIBRARY:
                 self.variable(variables, name if name in variables else "__getattr__")
+            elif self._is_patch(variables, name):
+                self.reach.patches.add(f"{variables['__name__']}:{name}")
             elif imports_libraries and inner in sys.modules:
                 # `scipy.optimize` may rely on an import that some other module has made.
                 self.code_steps.append(Put(self.owner, self.home(namespace(sys.modules[inner]))))
             variables = namespace(variables.get(name))
         if variables and chain.escapes and not str(variables.get("__name__")).startswith("noria"):
             self.whole(variables)
+
+    def _is_patch(self, variables: dict[str, Any], name: str) -> bool:
+        """Whether the user's function, or a mock, has taken the place of a library's variable."""
+        self.reach.looked_up.setdefault(id(variables), (variables, {}))[1][name] = None
+        value = variables.get(name)
+        if type(value) is FunctionType:
+            return self.way(value.__globals__) is Way.COPY
+        return module_of(type(value)) == "unittest.mock" and variables["__name__"] != "unittest.mock"
 
     # ------------------------------------------------------------ imports
 
