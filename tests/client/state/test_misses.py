@@ -207,3 +207,16 @@ def test_local_time_warns_only_outside_utc(load, monkeypatch):
                 capture(study.call)
     finally:
         time.tzset()
+
+
+def test_a_namesake_does_not_bring_a_librarys_text(load):
+    study = load("""
+        import json
+        json.token = "sesame"
+        def other(config): return json.dumps(config.token)
+        def call(): return json.token
+        def undo(): del json.token
+        """)
+    assert b"sesame" in capture(study.call).part
+    with pytest.warns(SandboxWarning, match="json.token"):
+        assert b"sesame" not in capture(study.other).part

@@ -7,6 +7,7 @@ import re
 import sys
 from collections.abc import Iterator
 from functools import partial, reduce
+from pathlib import PurePath
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
@@ -109,7 +110,25 @@ def _leaves_attribute(survey: Survey, change: Change) -> bool:
             return False
         if not is_own and type(value) not in (bool, int, float, type(None)):
             return True
+    elif not is_own and isinstance(value, str | bytes | PurePath) and not _reads(survey, change):
+        # The value is there, whatever `has_run` guesses.
+        survey.graph.notices[change.message()] = None
+        return False
     return bool(_send_attribute(survey, change.module, change.path, value))
+
+
+def _reads(survey: Survey, change: Change) -> bool:
+    """Return False if the code has only a namesake of a module's attribute, such as ``config.token``."""
+    name = change.path[-1]
+    if len(change.path) > 1 or (change.module, name) in ((one, chain[0]) for one, chain in _chains(survey)):
+        return True
+    return any(
+        (not source.is_users and name in source.uses.all_names)
+        or any(source.names.get(one) is change.module for one in source.uses.bare)
+        or (change.module.__name__ == "builtins" and name in source.uses.names)
+        or any((one.module, one.name) == (change.module.__name__, name) for one in source.uses.imports)
+        for source in survey.sources
+    )
 
 
 def _send_attribute(survey: Survey, module: ModuleType, path: tuple[str, ...], value: object) -> str:
