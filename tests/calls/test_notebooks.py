@@ -253,11 +253,27 @@ def test_a_cell_may_await_a_call(kernel):
     assert kernel.run(cell) == "27"
 
 
+def test_a_result_has_the_class_that_was_sent(kernel):
+    kernel.run("class Point:\n    x = 1\npoint = Point()")
+    kernel.run("class Point:\n    x = 2")
+    kernel.run("old, new = executor.submit(lambda point: (point, Point()), point).result()")
+    assert kernel.run("type(old) is type(point), type(new) is Point") == "(True, True)"
+
+
 def test_a_variable_of_env_arrives_or_is_named(kernel):
     kernel.run("%env TRAINING_MODE=fast")
     kernel.run("import os\ndef mode():\n    return os.environ.get('TRAINING_MODE', 'slow')")
     output = kernel.output("executor.submit(mode).result()")
     assert output.value == "'fast'" or "TRAINING_MODE" in output.printed
+
+
+def test_a_traceback_shows_the_failing_line_and_its_cell(kernel):
+    kernel.run("def ratio(x):\n    denominator = x - 1\n    return x / denominator")
+    number = kernel.run("len(In) - 2")
+    output = kernel.output("executor.submit(ratio, 1).result()")
+    assert output.error == "ZeroDivisionError"
+    assert "return x / denominator" in output.traceback
+    assert f"In[{number}]" in output.traceback
 
 
 def test_an_interrupt_stops_a_map(kernel):
