@@ -85,6 +85,19 @@ PLAIN = {
             return size
         call = make([])
         """,
+    "an object that holds its own methods": """
+        import functools
+        class Scaler:
+            def __init__(self):
+                self.rate, self.scale = 2, functools.cache(self.scale)
+                self.others = [self.shift, functools.partial(Scaler.scale, self)]
+            def scale(self, x): return self.rate * x
+            def shift(self, x): return self.rate + x
+        scaler = Scaler()
+        cached = scaler.scale
+        scaler.rate = 5
+        def call(): return cached(1), cached is scaler.scale, [one(1) for one in scaler.others]
+        """,
     "an attribute that a function has set": """
         import string
         def prepare(): string.added = "yes"

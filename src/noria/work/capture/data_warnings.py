@@ -15,7 +15,7 @@ from noria.work.capture import source_clocks
 from noria.work.capture.functions import is_users
 from noria.work.capture.graph import FunctionCapture
 from noria.work.capture.source import FunctionSource, function_source
-from noria.work.capture.source_edits import has_other_order, orders_data
+from noria.work.capture.source_edits import has_other_order, ordered_names, orders_data
 from noria.work.capture.source_warnings import EVALUATORS, Risk, has_hash
 from noria.work.capture.state.survey import Source
 from noria.work.guest import container
@@ -34,6 +34,8 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
     for source in walk.sources[len(function.sources) if walk is not function else 0 :]:
         if source.is_users and not source_clocks.NAMES.isdisjoint(source.uses.all_names):
             _warn_of_clocks(source)
+        if source.is_users and walk.seen.sets and _orders_texts(source):
+            Risk.TEXT_ORDER.warn(source.label)
     if id(hash) in walk.numbers and (walk is function or id(hash) not in function.numbers):
         Risk.HASH.warn(name)
     for value in walk.kept[len(function.kept) if walk is not function else 0 :]:
@@ -61,6 +63,17 @@ def warn_of_moments(walk: FunctionCapture, arguments: object) -> None:
             everything = frozenset(re.findall(r"\w+", source.text))
             if Risk.DATE in _clock_risks(source.text, frozenset(), everything, time.tzname):
                 Risk.DATE.warn(source.label)
+
+
+def _orders_texts(source: Source) -> bool:
+    """Whether a function turns a global set of texts into a sequence. Each process hashes texts its way."""
+    values = ((name, source.names.get(name)) for name in source.uses.names)
+    sets = {
+        name
+        for name, one in values
+        if (type(one) is set or type(one) is frozenset) and len(one) > 1 and type(next(iter(one))) is str
+    }
+    return bool(sets and sets & ordered_names(source.text))
 
 
 def _has_moment(value: Any, depth: int = 0) -> bool:

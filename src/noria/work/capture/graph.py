@@ -33,7 +33,7 @@ from noria.work.capture import recipes, source_edits
 from noria.work.capture.aliases import Aliases
 from noria.work.capture.buffers import Buffers
 from noria.work.capture.classes import add_class_metadata, visit_class
-from noria.work.capture.data_writer import DataWriter, Seen, SharingWriter
+from noria.work.capture.data_writer import CyclicValue, DataWriter, Seen, SharingWriter
 from noria.work.capture.functions import (
     PLAIN_MODULES,
     add_checks,
@@ -170,6 +170,8 @@ class FunctionCapture:
         self.unsent: list[tuple[str, CannotTravel]] = []
         """Class attributes that cannot be sent. The capture fails only if the code names one."""
         self.building: list[type] = []
+        self.calling: list[int] = []
+        """The ids of the objects whose recipes are being encoded."""
         self.may_lock = False
         """Whether to recreate locks. True only in class attributes: other locks suggest that calls are meant
         to synchronise, which they cannot.
@@ -461,7 +463,16 @@ class FunctionCapture:
                 recipe = recipe.fallback
         if recipe.runs_users_code:
             self.complete(type(value), needed_by)
-        number = self.add((container.CALL, self.call_data(recipe, what, needed_by)), value)
+        self._break_cycle(value, recipe)
+        self.calling.append(id(value))
+        try:
+            data = self.call_data(recipe, what, needed_by)
+        finally:
+            self.calling.pop()
+        if type(value) is CACHED and id(value) in self.numbers:
+            # Its function's instance holds it, and a second one would not share its entries.
+            return self.numbers[id(value)]
+        number = self.add((container.CALL, data), value)
         attributes = attribute_of(value, "__dict__") if type(value).__dictoffset__ else None
         if attributes is not None and (attributes is value or id(attributes) in self.seen.shared):
             self.add_call(what, needed_by, object.__setattr__, value, "__dict__", attributes)
@@ -471,6 +482,13 @@ class FunctionCapture:
         for callee, *arguments in recipe.after:
             self.add_call(what, needed_by, callee, value, *arguments)
         return number
+
+    def _break_cycle(self, value: object, recipe: Recipe) -> None:
+        """Walk again if an object holds its own method or `partial`, so that the object is created first."""
+        if self.calling.count(id(value)) > 1:
+            parts = (*recipe.positional, attribute_of(value, "__self__"))
+            if holders := [one for one in parts if id(one) in self.seen.again]:
+                raise CyclicValue(holders * 2)
 
     def call_data(self, recipe: Recipe, what: str, needed_by: str) -> bytes:
         """Encode a recipe's call, after adding steps for the recipes nested in it."""

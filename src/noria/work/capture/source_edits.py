@@ -121,9 +121,14 @@ def may_differ(items: set[object] | frozenset[object]) -> bool:
 
 def orders_data(text: str) -> bool:
     """Return whether a function's result may have the order of one of its arguments or globals."""
+    return bool(ordered_names(text))
+
+
+def ordered_names(text: str) -> set[str]:
+    """Return the arguments and globals whose order a function's result may have."""
     parents = _parents(parse_quietly(text))
     own = {node.id for node in parents if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
-    return any(isinstance(node, ast.Name) and node.id not in own for node in _ordered(parents))
+    return {node.id for node in _ordered(parents) if isinstance(node, ast.Name)} - own
 
 
 def _parents(tree: ast.AST) -> dict[ast.AST, ast.AST]:

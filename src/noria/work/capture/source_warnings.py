@@ -72,6 +72,10 @@ class Risk(Enum):
         "positions, such as those of argsort, and np.intp have 32 bits in the sandbox, so their size and "
         "bytes differ from native ones: convert them with astype(np.int64)"
     )
+    TEXT_ORDER = (
+        "a global set of texts has another order in the sandbox than in this process: iterate over "
+        "sorted(...) in both if the order matters"
+    )
     SET_ORDER = (
         "a set of floats, tuples or large integers has another order in the sandbox, where hash() has 32 "
         "bits: iterate over sorted(...) if the order matters"

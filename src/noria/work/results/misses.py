@@ -28,6 +28,11 @@ NO_ATTRIBUTE: Final = re.compile(r"module '([\w.]+)' has no attribute '(\w+)'")
 NO_IMPORT: Final = re.compile(r"cannot import name '(\w+)' from '([\w.]+)'")
 NO_MODULE: Final = re.compile(r"No module named '([\w.]+)'")
 NO_NAME: Final = re.compile(r"name '(\w+)' is not defined")
+ABSENT: Final = re.compile(r"^'Absent' object|^ was not sent: ")
+PLACEHOLDER: Final = (
+    "the call used a part of an installed package that could not be copied: name the package in "
+    "packages=, or do this step before the call, as with OmegaConf.resolve(config)"
+)
 RECURSION: Final = (
     "the sandbox allows 1,000 nested calls, and this process {:,}: call sys.setrecursionlimit in the "
     "function, or in the executor's initializer="
@@ -70,6 +75,8 @@ class Unsent:
         notes = [text for notice in notices[:COUNT_MAX] for text in self._texts(notice)]
         if type(error) is ModuleNotFoundError and (found := NO_MODULE.match(str(error))):
             notes.append(self._module_advice(found[1]))
+        elif any(type(text) is str and ABSENT.search(text) for text in error.args):
+            notes.append(PLACEHOLDER)
         elif type(error) is RecursionError and sys.getrecursionlimit() > 1000:
             notes.append(RECURSION.format(sys.getrecursionlimit()))
         for note in dict.fromkeys(filter(None, notes)):
