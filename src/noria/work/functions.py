@@ -244,6 +244,21 @@ class CapturedFunction:
             lambda captured: captured.for_science()._science_call(arguments, is_group=True, fuel=fuel)
         )
 
+    def state_digest(self, code: list[object]) -> bytes:
+        """Hash the state that these functions and classes read, beyond this function's. See `call`."""
+        call = self._with_own_packages(lambda captured: captured._probe(code))
+        return blake3(b"".join(call.pieces[call.shared :]))
+
+    def _probe(self, code: list[object]) -> Call:
+        probe = copy.copy(self)
+        probe._graph = copy.copy(self._graph)
+        # Python adds this cache to a class when it first copies an instance.
+        probe._graph.options = replace(self._graph.options, ignored_attribute="__slotnames__")
+        if not self._guest.is_science:
+            with _suppress_refusal():
+                return Call((self._head, probe._arguments(([code], {}), Buffers())[0]), {})
+        return probe._call(([code], {})) if self._guest.is_science else self.for_science()._probe(code)
+
     def _with_own_packages(self, encode: Callable[[CapturedFunction], Call]) -> Call:
         def afresh() -> Call:
             self._afresh = self._afresh or self._capture(self._guest.importing_own())

@@ -1,5 +1,6 @@
 """The later calls of a map or of joblib, which other threads encode, see the caller's state."""
 
+import copy
 from concurrent.futures import ThreadPoolExecutor
 
 import joblib
@@ -52,3 +53,11 @@ def test_a_change_before_the_first_item_that_reads_it_warns(load):
     study.RATE = 5
     with pytest.warns(SandboxWarning, match="while the map ran.*rate"):
         function.call([[study.rate]], index=1)
+
+
+def test_to_copy_an_item_changes_no_state(load):
+    study = load("class Item: pass")
+    item = study.Item()
+    function = PreparedFunction(id, RuntimeChoice(None, []))
+    function.begin_map([(item,)])
+    assert "study:Item" in function.call([copy.copy(item)]).classes

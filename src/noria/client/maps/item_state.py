@@ -9,7 +9,6 @@ from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import Origin, origin_of
 from noria.work.functions import SCIENCE, Call, CapturedFunction
@@ -57,8 +56,7 @@ class ItemState:
 
     def _state_now(self) -> bytes:
         with suppress(UnencodableValue, ArchiveTooLarge):
-            call = self._captured.call([self._code])
-            return blake3(b"".join(call.pieces[call.shared :]))
+            return self._captured.state_digest(self._code)
         return b""
 
 

@@ -83,7 +83,7 @@ MAKE_ENUMERATION: Final = guest_function(class_guest.enumeration)
 ANNOTATE_MEMBERS: Final = guest_function(class_guest.annotate)
 
 
-def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None) -> Recipe:
+def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None, ignored: str = "") -> Recipe:
     """Return the recipe of a user's class. `Recipe.after` fills in the class once it exists.
 
     Parameters
@@ -94,6 +94,8 @@ def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None) -> Rec
         A unique qualified name to create it under.
     annotated
         Its annotations, or None if the code does not read them. Then only the necessary names are sent.
+    ignored
+        An attribute to leave out of the initial namespace.
     """
     if issubclass(kind, tuple) and "_fields" in vars(kind) and kind.__bases__ == (tuple,):
         return _named_tuple(kind, annotated)
@@ -102,6 +104,7 @@ def class_recipe(kind: type, name: str, annotated: dict[str, Any] | None) -> Rec
     if isinstance(kind, enum.EnumMeta):
         return _enumeration(kind, name)
     namespace = _namespace(kind, name, annotated)
+    namespace.pop(ignored, None)
     if "__dataclass_params__" in vars(kind):
         return _dataclass(kind, namespace, annotated)
     return _plain_class(kind, namespace, _attributes(kind, namespace))

@@ -117,7 +117,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     if "signatures" in graph.hints.introspection:
         written = annotations_of(kind)
         notes = annotations_by_value(graph, kind, space, label)
-    recipe = class_recipe(kind, unique_name, notes)
+    ignored = graph.options.ignored_attribute
+    recipe = class_recipe(kind, unique_name, notes, ignored)
     number = graph.add((container.CALL, graph.call_data(recipe, f"class {name}", label)), kind)
     graph.needs_extended_results |= not codec_supports(kind)
     graph.has_tuple_attributes |= (
@@ -149,6 +150,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
         graph.defer(module, partial(add_class_metadata, graph, kind, frozenset({"type parameters"}), label))
     for callee, *arguments in recipe.after:
         if arguments[:1] == ["__doc__"] and "texts" not in graph.hints.introspection:
+            continue
+        if callee is type.__setattr__ and arguments[0] == ignored:
             continue
         add = partial(_add_attribute, graph, kind, label, callee, *arguments)
         if is_method(arguments[-1] if arguments else None):

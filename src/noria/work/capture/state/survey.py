@@ -33,10 +33,13 @@ class Options:
     ----------
     is_seeded
         Whether the executor has a seed.
+    ignored_attribute
+        A class attribute to leave out, for `CapturedFunction.state_digest`.
     """
 
     setup: CallSetup = NO_SETUP
     is_seeded: bool = False
+    ignored_attribute: str = ""
 
     def initializes(self, names: dict[str, Any], name: str) -> bool:
         """Return whether the initializer's own code assigns a global."""
