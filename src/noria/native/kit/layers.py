@@ -10,6 +10,7 @@ from __future__ import annotations
 import gc
 import io
 import pickle
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,6 +23,7 @@ from noria.native.kit.copies import SCRIPT, Changes, Copy, namespace
 from noria.native.kit.modules import MODULES
 
 _REMEMBER: Final = pickle.NONE + pickle.BINPERSID + pickle.MEMOIZE + pickle.POP
+IMPORTS_SCRIPT: Final = re.compile(r"(?:import|from) __main__")
 _END: Final = pickle.NONE + pickle.STOP
 
 
@@ -149,9 +151,13 @@ class Layers:
 
     def _assign_sources(self) -> None:
         """Give the modules that have run from source to the highest layer that they may depend on."""
+        assigned = {name for one in copies.changes for name in one.modules}
+        if not (new := MODULES.loaded.keys() - assigned):
+            return
+        uses_script = any(IMPORTS_SCRIPT.search(MODULES.loaded[name].text) for name in new)
+        ignored = set() if uses_script else {SCRIPT}
         for layer, changes in zip(reversed(self._layers), reversed(copies.changes), strict=True):
-            has_modules = bool(changes.modules.keys() - {SCRIPT})
+            has_modules = bool(changes.modules.keys() - ignored)
             if layer.data is not None or has_modules:
-                assigned = {name for one in copies.changes for name in one.modules}
-                changes.modules |= dict.fromkeys(MODULES.loaded.keys() - assigned)
+                changes.modules |= dict.fromkeys(new)
                 return

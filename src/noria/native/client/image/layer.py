@@ -230,6 +230,8 @@ class Layer(pickle.Pickler):
         kind = type(value)
         if id(kind) not in self._traits:
             is_copied = id(kind) in self._reach.numbers and is_by_value(self._walk, kind)
+            # An exception's own pickle calls its constructor with the wrong arguments.
+            is_copied |= issubclass(kind, BaseException) and module_of(kind) in self._plan.again
             self._traits[id(kind)] = (
                 instances.traits_of(kind) if is_copied and not issubclass(kind, Pickled) else None
             )

@@ -30,6 +30,12 @@ PARSERS: Final = frozenset({"argv", "parse_args", "parse_known_args", "parse_int
 THE_JAILS_OWN: Final = re.compile(r"sys\.(argv|path|modules|std\w+|\w+hook)|os\.environ")
 CONFIGURATIONS: Final = {settings.RESOLVERS: "omegaconf", settings.HYDRA: "hydra.core.hydra_config"}
 """Settings that the libraries make themselves, each with the module that holds it."""
+BLOCKS: Final = {
+    "numpy.errstate": "numpy.seterr",
+    "numpy.printoptions": "numpy.set_printoptions",
+    "sklearn.config_context": "sklearn.set_config",
+}
+"""The context managers that change a setting for a while."""
 DRAWS: Final = re.compile(r"rand|shuffle|sample|choice|normal|uniform|permutation")
 SEED_REMEDY: Final = "each call draws its own numbers, so pass seed= to the executor, or seed in the function"
 
@@ -64,8 +70,8 @@ def settings_of(plan: Plan, reach: Reach) -> dict[str, Any]:
 
 def _setting_of(change: Change) -> str:
     """Return the name of the setting that a statement changes; nothing if it cannot be read."""
-    if change.name in settings.PAIRS:
-        return change.name
+    if (name := BLOCKS.get(change.name, change.name)) in settings.PAIRS:
+        return name
     if change.name.startswith("omegaconf.") and change.path[-1].endswith("resolver"):
         return settings.RESOLVERS
     if change.statement.kind != ASSIGNMENT or THE_JAILS_OWN.fullmatch(change.name):
@@ -75,7 +81,7 @@ def _setting_of(change: Change) -> str:
 
 def _is_wanted(change: Change, reach: Reach) -> bool:
     is_named = change.path[-1] in reach.names or change.path[-1] in reach.texts
-    if change.name in settings.PAIRS:
+    if change.name in settings.PAIRS or change.name in BLOCKS:
         return True
     if HARMLESS.fullmatch(change.name) or change.module.__name__ == "builtins":
         return is_named

@@ -22,13 +22,13 @@ from noria.native.client import imports
 from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import Plan, Reach
 from noria.native.client.image.uses import TEXT_MAX
+from noria.native.client.image.walk import texts_in
 from noria.native.client.requirements import places
 from noria.work.capture.origins import CannotTravel
 
 BYTES_MAX: Final = 32 << 20
 FILES_MAX: Final = 16_384
 PATTERNS_MAX: Final = 16
-ITEMS_MAX: Final = 64
 RESOURCES: Final = frozenset({"resources", "get_data", "resource_filename"})
 """The names with which code finds the files of any package."""
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyi", ".pyx", *EXTENSION_SUFFIXES)
@@ -84,11 +84,7 @@ def data_files(plan: Plan, reach: Reach) -> DataFiles:
                 files = [
                     file for file in islice(_walk(folder), FILES_MAX) if not file.endswith(CODE_SUFFIXES)
                 ]
-                wanted = (
-                    files
-                    if is_named
-                    else _named(files, folder, reach.texts | _short_texts(reach.values), inside)
-                )
+                wanted = files if is_named else _named(files, folder, _texts(reach), inside)
                 if found := [entry for file in wanted if (entry := _entry(file))]:
                     chosen += found
                     folders.append(folder)
@@ -102,13 +98,9 @@ def data_files(plan: Plan, reach: Reach) -> DataFiles:
     return DataFiles(tuple(folders), contents, [file for file in everything if file not in contents])
 
 
-def _short_texts(values: list[object]) -> set[str]:
-    """Return the texts that variables hold, also in small containers."""
-    found = list(values)
-    for value in values:
-        if isinstance(value, dict | list | tuple) and type(value).__module__ == "builtins":
-            found += islice(value.values() if isinstance(value, dict) else value, ITEMS_MAX)
-    return {one for one in found if type(one) is str and len(one) <= TEXT_MAX}
+def _texts(reach: Reach) -> set[str]:
+    held = (text for value in reach.values for text in texts_in(value))
+    return reach.texts | {text for text in held if len(text) <= TEXT_MAX}
 
 
 def _named(files: list[str], folder: str, texts: set[str], paths: set[str]) -> Iterator[str]:

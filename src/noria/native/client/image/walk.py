@@ -12,7 +12,7 @@ import re
 import sys
 from collections import deque
 from contextlib import suppress
-from pathlib import PurePath
+from itertools import islice
 from types import BuiltinFunctionType, FunctionType, ModuleType, NoneType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
@@ -41,6 +41,7 @@ EVALUATORS: Final = frozenset({"query", "eval", "evaluate"})
 """The functions of pandas and numexpr that read their caller's globals."""
 IDENTIFIERS: Final = re.compile(r"[^\W\d]\w*(?:\.[^\W\d]\w*)*")
 SECRET: Final = re.compile(r"key|token|secret|passw|credential", re.IGNORECASE)
+ITEMS_MAX: Final = 64
 UNNAMED: Final = "code computes its name, and only functions, classes and numbers travel for that"
 NOWHERE: Final = SimpleNamespace(write=lambda _: None)
 
@@ -175,8 +176,9 @@ class Walk:
     def note_value(self, value: object) -> None:
         """Note what a variable, a closure or a default holds."""
         self.reach.values.append(value)
-        if issubclass(type(value), PurePath) or (type(value) is str and value[:1] == "/"):
-            self.reach.notes.paths.add(str(value))
+        for text in texts_in(value):
+            if text[:1] == "/":
+                self.reach.notes.paths.add(text)
 
     def _library_object(self, variable: Variable, value: object) -> Step | None:
         """Return the step for a library's own object, such as ``rcParams``, that the user has imported."""
@@ -416,6 +418,13 @@ def is_light(value: Any) -> bool:
     if kind in ATOMS or kind in DESCRIPTORS or kind is Step:
         return True
     return issubclass(kind, (*CODE, ModuleType)) or is_type_variable(value)
+
+
+def texts_in(value: Any) -> list[str]:
+    """Return a text, or the first texts in a plain container."""
+    kind = type(value)
+    items = value.values() if kind is dict else value if kind is list or kind is tuple else [value]
+    return [one for one in islice(items, ITEMS_MAX) if type(one) is str]
 
 
 def _has_pickle(value: object) -> bool:
