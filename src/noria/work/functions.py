@@ -107,8 +107,8 @@ class Call:
     """What stayed behind, with which `decode_result` explains the call's misses."""
     setup: CallSetup = NO_SETUP
     """The environment and initializer, which the objects that the call returns need too."""
-    steps_digest: bytes = b""
-    """A hash of the steps of the arguments, which hold their code and the globals that only it reads."""
+    steps_hash: int = field(default=0, compare=False)
+    """The `hash` of the steps of the arguments, which hold their code and the globals that only it reads."""
     needs_own_unit: bool = False
     """Whether a further call in this unit would repeat the initializer's change to a library."""
 
@@ -222,7 +222,7 @@ class CapturedFunction:
                     code=self._sent([code_of(graph)]),
                     unsent=unsent_of(self._graph, [graph]),
                     setup=graph.options.setup,
-                    steps_digest=_steps_digest([graph]),
+                    steps_hash=_steps_hash([graph]),
                 )
         return self.for_science()._science_call([arguments], is_group=False, fuel=None)
 
@@ -308,7 +308,7 @@ class CapturedFunction:
             tables=own_tables(classes),
             unsent=unsent_of(self._graph, walks),
             setup=self._graph.options.setup,
-            steps_digest=_steps_digest(walks),
+            steps_hash=_steps_hash(walks),
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
         )
 
@@ -424,9 +424,8 @@ def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callabl
     return made
 
 
-def _steps_digest(walks: list[FunctionCapture]) -> bytes:
-    packed = {archive.pack_arguments(tuple(walk.steps), b"") for walk in walks if walk.steps}
-    return blake3(b"".join(sorted(packed))) if packed else b""
+def _steps_hash(walks: list[FunctionCapture]) -> int:
+    return hash(frozenset(tuple(walk.steps) for walk in walks))
 
 
 def _passes_positions(graph: FunctionCapture) -> bool:

@@ -30,16 +30,16 @@ class ItemState:
         self._captured = captured
         self._code = _code_in(items)
         self._state = self._state_now() if self._code else b""
-        self._checked: set[bytes] = set()
+        self._checked: set[int] = set()
         self._has_warned = False
 
     def check(self, call: Call) -> None:
         """Warn, once, if a unit that has just been encoded may hold other state than the map began with."""
-        if self._has_warned or not any(call.code.arguments) or call.steps_digest in self._checked:
+        if self._has_warned or not any(call.code.arguments) or call.steps_hash in self._checked:
             return
         # Large values are in buffers, and not in the steps.
         if len(call.pieces) == call.shared + 1 and len(self._checked) < CODE_MAX:
-            self._checked.add(call.steps_digest)
+            self._checked.add(call.steps_hash)
         if not self._state:
             self._code = [one for sent in call.code.arguments for one in sent.values()]
             self._state = self._state_now()
