@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from noria import NativeExecutor
+from noria import CannotTravel, NativeExecutor
 from noria.native.client import reports
 from noria.native.client.image.reducers import cache_entries
 from noria.native.kit.misses import MISSED
@@ -507,3 +507,8 @@ def test_fresh_names_modules(fresh):
 def test_options_that_would_do_something_else_are_refused(options):
     with pytest.raises(TypeError, match=list(options)[-1]):
         NativeExecutor.local(**options)
+
+
+def test_a_package_has_one_version():
+    with pytest.raises(CannotTravel, match="another version"):
+        NativeExecutor.local(packages=["numpy==1.0", "numpy==2.0"])

@@ -153,7 +153,9 @@ class Packages:
             raise TypeError(f'packages holds names, such as "numpy", not {word!r:.40}')
         if pin := PIN.fullmatch(word):
             name = normalised(pin["name"])
-            self._pins[name] = f"{name}=={pin['version']}"
+            line = f"{name}=={pin['version']}"
+            if self._pins.setdefault(name, line) != line:
+                raise CannotTravel(f"package {word!r:.80}", "it has another version too", "name only one", "")
             if pin["module"]:
                 self._replacements[pin["module"]] = name
             if pin["extras"]:

@@ -43,6 +43,7 @@ OF_THE_PROCESS: Final = re.compile(
     r"logging\.(basicConfig|captureWarnings|addLevelName|config\..*|.*\.(addHandler|addFilter|propagate))"
     r"|warnings\.\w*filter\w*|os\.environ.*|copyreg\..*|signal\.signal"
 )
+REGISTERS: Final = re.compile("register|configurable")
 FOLDER_MAKERS: Final = frozenset({"mkdir", "makedirs"})
 OWN_SCOPES: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.Lambda, ast.comprehension)
 OUTPUT: Final = re.compile(
@@ -206,7 +207,7 @@ def _targets(node: ast.stmt) -> Iterator[ast.expr]:
         case ast.Assign([ast.Name()], ast.Call() as call) if "register" in _path(call)[-1]:
             yield call
         case ast.FunctionDef(decorator_list=decorators) | ast.ClassDef(decorator_list=decorators):
-            yield from (one for one in decorators if "register" in _path(one)[-1])
+            yield from (one for one in decorators if REGISTERS.search(_path(one)[-1]))
 
 
 def _path(node: ast.expr) -> list[str]:
@@ -274,11 +275,15 @@ class _Chooser:
             return False
         if isinstance(target, ast.Subscript):
             return True
-        if isinstance(target, ast.Attribute) and "register" not in target.attr:
+        if isinstance(target, ast.Attribute) and not REGISTERS.search(target.attr):
             # `libraries.settings_of` carries the value of a plain dotted name.
             return not re.fullmatch(r"[\w.]+", ast.unparse(target))
         last = name.rpartition(".")[2]
-        if re.fullmatch(SETTERS, last) or (re.fullmatch(MUTATORS, last) and name.count(".") > 1):
+        if (
+            REGISTERS.search(last)
+            or re.fullmatch(SETTERS, last)
+            or (re.fullmatch(MUTATORS, last) and name.count(".") > 1)
+        ):
             return True
         if self._libraries is not None or top in sys.stdlib_module_names or OUTPUT.search(last):
             return False
