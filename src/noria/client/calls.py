@@ -212,7 +212,8 @@ def _briefly(serialise: Callable[..., T], *arguments: object) -> T:
 def conclusion(name: str, call: Call) -> Callable[..., Any]:
     """Return a function that decodes a unit's outcome: it returns the call's result or raises its error."""
     classes, filters = call.classes, CallersFilters(call.runtime)
-    tables, unsent = call.tables, call.unsent
+    tables = call.tables
+    unsent = call.unsent
     finish = positions_finisher(name, call)
 
     def conclude(outcome: Outcome, receive: Callable[..., object] | None = None) -> Any:

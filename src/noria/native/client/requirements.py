@@ -167,13 +167,15 @@ class Packages:
         name = word.removesuffix(SENT).strip()
         requirement = parse(name) if re.fullmatch(r"[\w.-]+(\[[\w., -]*\])?", name) else None
         if name.isidentifier() and places(name):
-            modules, found = frozenset({name}), providers(name)
+            modules = frozenset({name})
+            found = providers(name)
         elif (
             requirement
             and (distribution := _by_name(_folders()).get(normalised(requirement.name)))
             and distribution.modules
         ):
-            modules, found = distribution.modules, [distribution]
+            modules = distribution.modules
+            found = [distribution]
             if requirement.extras:
                 self._with_extras.append(requirement)
         else:

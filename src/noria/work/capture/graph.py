@@ -231,7 +231,8 @@ class FunctionCapture:
         graph = FunctionCapture(guest, hints, self.options)
         graph.sources, graph.caches = list(self.sources), list(self.caches)
         graph.carried, graph.modules_used = dict(self.carried), dict(self.modules_used)
-        graph.has_lookups, graph.texts = self.has_lookups, self.texts
+        graph.has_lookups = self.has_lookups
+        graph.texts = self.texts
         graph.refusals = dict(self.refusals)
         graph.first = self.first + len(self.steps)
         graph.numbers, graph.kept = dict(self.numbers), list(self.kept)

@@ -123,7 +123,8 @@ def written_changes(libraries: Iterable[str]) -> list[Change]:
 
 def has_run(change: Change) -> bool:
     """Guess from the running code whether a statement has run, and is still in effect."""
-    statement, names = change.statement, vars(change.home)
+    statement = change.statement
+    names = vars(change.home)
     is_main = change.home.__name__ == "__main__"
     function = "" if is_main and statement.function == "__main__" else statement.function
     frames = list(_frames())

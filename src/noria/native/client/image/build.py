@@ -163,17 +163,23 @@ class Builder:
 
     def extend(self, image: Image, parcels: Sequence[Parcel], parcel: Parcel) -> Image:
         """Add what a later value refers to. `image` is that of `parcels`, and keeps its earlier state."""
-        extended = self._extended(image, parcel)
-        left_out = extended.plan.left_out.keys() - image.plan.left_out.keys()
-        lacks_files = (
-            package_files.data_files(extended.plan, extended.reach).files.keys() - image.data.files.keys()
-        )
-        if lacks_files or any(one.module in image.reach.copies - {SCRIPT} for one in left_out):
-            # Only a new image can treat a module in another way. It must not show a later state.
-            now = self.build(parcels)
-            if (now.kept, now.passing) == (image.kept, image.passing):
+        try:
+            extended = self._extended(image, parcel)
+        except CannotTravel:
+            if self._is_current(image, parcels):
                 return self.build([*parcels, parcel])
+            raise
+        left_out = extended.plan.left_out.keys() - image.plan.left_out.keys()
+        has_holes = any(one.module in image.reach.copies - {SCRIPT} for one in left_out)
+        files = package_files.data_files(extended.plan, extended.reach).files
+        # Only a new image can treat a module in another way.
+        if (has_holes or files.keys() - image.data.files.keys()) and self._is_current(image, parcels):
+            return self.build([*parcels, parcel])
         return extended
+
+    def _is_current(self, image: Image, parcels: Sequence[Parcel]) -> bool:
+        now = self.build(parcels)
+        return (now.kept, now.passing) == (image.kept, image.passing)
 
     def _extended(self, image: Image, parcel: Parcel) -> Image:
         plan = replace(image.plan, again=dict(image.plan.again), left_out=dict(image.plan.left_out))
@@ -220,7 +226,8 @@ class Builder:
         found = stack.reach
         needs = needs_of(plan, found)
         computed = stages.computed_names([*everything, stack.top], found, plan, with_code=True)
-        viewed = found.arrays & found.viewed
+        # Each attempt may meet other temporary arrays, so only the first counts.
+        viewed = plan.viewed or found.arrays & found.viewed
         if not (computed <= plan.computed and needs.own <= plan.packages and viewed <= plan.viewed):
             plan.viewed |= viewed
             plan.computed |= computed

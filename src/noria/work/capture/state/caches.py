@@ -27,7 +27,8 @@ Entry = tuple[tuple[Any, ...], dict[str, Any], object]
 
 def send_caches(survey: Survey) -> None:
     """Fill the caches that the walk has met."""
-    graph, is_counted = survey.graph, "cache_info" in survey.names
+    graph = survey.graph
+    is_counted = "cache_info" in survey.names
     for cached in list(graph.caches):
         is_first = is_new(graph, "cache", id(cached))
         size, function = cached.cache_info().currsize, cached.__wrapped__

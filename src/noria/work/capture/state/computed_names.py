@@ -31,7 +31,8 @@ def computed_lookups(survey: Survey) -> set[Sign]:
 
 def send_computed_names(survey: Survey) -> None:
     """Send what the texts suggest, as far as it can be sent."""
-    graph, signs = survey.graph, computed_lookups(survey)
+    graph = survey.graph
+    signs = computed_lookups(survey)
     if not signs:
         return
     texts = {part for text in survey.texts for part in (text, *text.split(":"), *text.rsplit(".", 1))}
@@ -53,7 +54,8 @@ def send_lazy_attributes(survey: Survey) -> None:
     """Send the ``__getattr__`` of the user's modules that are used as values."""
     graph = survey.graph
     for module, _ in list(graph.module_values):
-        home, names = module.__name__, vars(module)
+        home = module.__name__
+        names = vars(module)
         if "__getattr__" in names and is_users(home, graph) and is_new(graph, "lazy", home):
             attempt(graph, partial(bind, graph, names, home, "__getattr__", LABEL), BYTES_MAX)
 

@@ -55,7 +55,9 @@ def send_library_state(survey: Survey, libraries: set[str]) -> None:
 
 
 def _treat(survey: Survey, change: Change) -> None:
-    graph, name, remedy = survey.graph, change.name, REMEDY
+    graph = survey.graph
+    name = change.name
+    remedy = REMEDY
     initializer = graph.options.setup.initializer
     if attribute_of(initializer, "__name__") == change.path[-1]:
         return
@@ -90,7 +92,8 @@ def _changes_too(survey: Survey, change: Change) -> bool:
 
 
 def _is_sent(survey: Survey, change: Change) -> bool:
-    function, names = change.statement.function, vars(change.home)
+    function = change.statement.function
+    names = vars(change.home)
     return any(source.uses.name == function and source.names is names for source in survey.sources)
 
 

@@ -100,7 +100,8 @@ def _send_whole_packages(graph: FunctionCapture) -> None:
 
 
 def _watchers(survey: Survey, lookups: set[Sign]) -> list[Watcher]:
-    graph, found = survey.graph, list[Watcher]()
+    graph = survey.graph
+    found = list[Watcher]()
     signs = {sign for source in graph.sources for sign in source.uses.reads.signs}
     given = [name for name, _ in graph.options.setup.env]
     if _may_miss_variable(survey, signs, given) and is_new(graph, "environment"):

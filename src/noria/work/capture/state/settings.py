@@ -65,7 +65,8 @@ def _may_run(survey: Survey, source: Source) -> bool:
 
 def send_loggers(survey: Survey) -> None:
     """Send the levels of the loggers that the call has or may ask for, and of those above them."""
-    graph, root = survey.graph, logging.getLogger()
+    graph = survey.graph
+    root = logging.getLogger()
     names = {one.name for one in graph.kept if type(one) is logging.Logger}
     if "getLogger" in survey.names:
         names.update(survey.texts, graph.module_steps)

@@ -125,7 +125,8 @@ def attempt(
     """
     mark, steps, buffers = graph.mark(), len(graph.steps), len(graph.buffers)
     before = set(graph.used_names), set(graph.introspection), set(graph.imported), graph.traits
-    is_lenient, graph.lenient = graph.lenient, False
+    is_lenient = graph.lenient
+    graph.lenient = False
     try:
         action()
         if drains:
