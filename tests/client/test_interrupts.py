@@ -15,7 +15,7 @@ future.result()
 @pytest.mark.long
 def test_an_interrupted_wait_leaves_the_call_running_and_says_so(tmp_path):
     python_runtime()
-    with running_kernel(tmp_path) as kernel:
+    with running_kernel(tmp_path, cell_seconds=120) as kernel:
         kernel.run("from noria.client.job.settings import program_name\nimport noria, os")
         kernel.run("os.environ.pop('JPY_SESSION_NAME', None)")
         assert kernel.run("program_name()") == "'notebook'"

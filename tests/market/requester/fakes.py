@@ -337,8 +337,8 @@ class FakeAssignment:
 
     def allow(self, total: int, signature: bytes) -> None:
         assert signer_of(voucher_digest(DOMAIN, self.job, self.k, total), signature) == self.session_key
-        assert total >= self.allowed
-        self.allowed = total
+        # Orders and polls carry vouchers and may overtake each other, so a miner keeps the highest.
+        self.allowed = max(self.allowed, total)
 
     async def run(self, entry: Entry) -> None:
         behaviour = self.miner.behaviour
