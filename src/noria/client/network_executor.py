@@ -66,7 +66,7 @@ __all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 CALLS_AT_ONCE: Final = 64
 """The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
 PUBLIC_ENV: Final = (
-    "is part of each call's input, which a block of a public job may publish for ever: pass public=False, "
+    "is part of each call's input, and a block may publish the input of a public job: pass public=False, "
     "or confidential= to hide it from the miners too"
 )
 

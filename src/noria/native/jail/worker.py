@@ -228,7 +228,7 @@ def wind_up(earlier: Collection[threading.Thread]) -> bool:
     children: set[Any] = getattr(sys.modules.get("multiprocessing.process"), "_children", set())
     if not (waits or unfinished or children):
         return False
-    # `multiprocessing` would end these silently, or wait for ever. The worker deals with them.
+    # `multiprocessing` would end these silently, or wait without a limit. The worker ends them.
     children -= {child for child in children if child.daemon or not waits}
     atexit._run_exitfuncs()
     numbers, files = dict(open_files("self")), []

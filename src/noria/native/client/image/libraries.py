@@ -13,7 +13,6 @@ from noria.native.client import imports
 from noria.native.client.image.origins import Way
 from noria.native.client.image.plan import Plan, Reach, Uncopyable, Variable
 from noria.native.client.image.statements import Statement, top_level_calls
-from noria.native.client.image.walk import SECRET
 from noria.native.client.pickling import Parcel
 from noria.native.kit import settings
 from noria.work.capture.library_changes import (
@@ -25,6 +24,7 @@ from noria.work.capture.library_changes import (
     library_changes,
     written_changes,
 )
+from noria.work.capture.state.own_packages import SECRET
 
 PARSERS: Final = frozenset({"argv", "parse_args", "parse_known_args", "parse_intermixed_args", "docopt"})
 THE_JAILS_OWN: Final = re.compile(r"sys\.(argv|path|modules|std\w+|\w+hook)|os\.environ")

@@ -223,7 +223,7 @@ def _path(node: ast.expr) -> list[str]:
 
 
 class _Chooser:
-    """Keeps the statements of one module that change `libraries`; any library if that is None."""
+    """Chooses a module's statements that change one of `libraries`. None stands for all libraries."""
 
     def __init__(self, module: str, plan: Plan, libraries: set[str] | None) -> None:
         self._variables = namespace(sys.modules[module])

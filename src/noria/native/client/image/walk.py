@@ -24,6 +24,7 @@ from noria.native.client.image.uses import SYS_MODULES, Chain, Uses
 from noria.native.client.pickling import CODE
 from noria.native.kit import copies, misses, rebuild
 from noria.native.kit.references import global_name
+from noria.work.capture.state.own_packages import SECRET
 
 NUMBERS: Final = (NoneType, bool, int, float, complex)
 ATOMS: Final = frozenset({*NUMBERS, str, bytes})
@@ -40,7 +41,6 @@ IMPORTERS: Final = frozenset({"import_module", "__import__", "resolve_name", "ru
 EVALUATORS: Final = frozenset({"query", "eval", "evaluate"})
 """The functions of pandas and numexpr that read their caller's globals."""
 IDENTIFIERS: Final = re.compile(r"[^\W\d]\w*(?:\.[^\W\d]\w*)*")
-SECRET: Final = re.compile(r"key|token|secret|passw|credential", re.IGNORECASE)
 ITEMS_MAX: Final = 64
 UNNAMED: Final = "code computes its name, and only functions, classes and numbers travel for that"
 NOWHERE: Final = SimpleNamespace(write=lambda _: None)
