@@ -83,6 +83,9 @@ DATA: Final = "data"
 HOSTING_FORK: Final = "hosting"
 """The fork that pays miners to keep web applications running."""
 
+REPAIRS: Final = "repairs"
+"""The fork that repays couriers, returns change, bounds dismissed hosts' pay and lets founders retire."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fork:
@@ -149,6 +152,7 @@ FORKS: Final = {
     ),
     DATA: Fork(contracts={DATA_MARKET: "DataMarket", REWARD_POOL: "RewardPool.data"}),
     HOSTING_FORK: Fork(contracts={HOSTING: "Hosting", SETTLEMENT: "Settlement.hosting"}),
+    REPAIRS: Fork(contracts={}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
