@@ -5,6 +5,7 @@ from importlib import resources
 
 import pytest
 
+from noria.childchain.genesis import FIRST_GENESIS, GUARDED_GENESIS, PORTAL_GENESIS
 from noria.execution.spec.forks import FORKS
 from noria.execution.system_contracts import artifact
 
@@ -56,6 +57,12 @@ INSTALLED = [name for fork in FORKS.values() for name in fork.contracts.values()
 @pytest.mark.parametrize("name", RELEASED)
 def test_a_released_artefact_never_changes(name):
     assert hashlib.sha256((FOLDER / f"{name}.json").read_bytes()).hexdigest()[:16] == RELEASED[name]
+
+
+def test_the_genesis_of_a_child_never_changes():
+    """The tests of each kind of child compare these hashes with the block that an engine makes."""
+    hashes = [each.hex()[:16] for each in (FIRST_GENESIS, GUARDED_GENESIS, PORTAL_GENESIS)]
+    assert hashes == ["5d372608d186755c", "9e267d608e791557", "e025f87a10b65239"]
 
 
 @pytest.mark.parametrize("name", [name for name in INSTALLED if "." in name])
