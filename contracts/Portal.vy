@@ -63,6 +63,15 @@ GAS_PRICE_MIN: constant(uint256) = 10**9
 LETTER_ROOM: constant(uint256) = 16_000
 METADATA_GAS: constant(uint256) = 100_000
 LOW_96: constant(uint256) = 2**96 - 1
+# fork repairs
+# No kind of letter has more bytes than this besides its message.
+ENVELOPE_MAX: constant(uint256) = 832
+# A string's offset and length, and one byte more than a name keeps.
+METADATA_MAX: constant(uint256) = 64 + NAME_MAX + 1
+# Interfaces of ERC-165.
+ERC_721: constant(bytes4) = 0x80ac58cd
+NO_INTERFACE: constant(bytes4) = 0xffffffff
+# end fork
 
 # include shared/letters.vy
 
@@ -195,11 +204,22 @@ def _order(source: bytes32, input: Bytes[TEXT_MAX], passed_gas: uint256, payer: 
 
 @external
 @payable
+# until repairs
 def send(target: uint256, to: address, data: Bytes[DATA_MAX], callback_gas: uint256) -> bytes32:
     """
     @notice Send a message to a child and return its id. The call's value pays the entry, and the rest returns.
     """
     return self._send(self._new_letter(MESSAGE, 0, target, to, callback_gas, data), msg.value)
+# end until
+# fork repairs
+def send(
+    target: uint256, to: address, data: Bytes[DATA_MAX], callback_gas: uint256, refund_to: address = msg.sender
+) -> bytes32:
+    """
+    @notice Send a message to a child and return its id. The call's value pays the entry, and `refund_to` gets the rest.
+    """
+    return self._send(self._new_letter(MESSAGE, 0, target, to, callback_gas, data), msg.value, refund_to)
+# end fork
 
 @external
 @payable
@@ -236,7 +256,12 @@ def deliver(raw: Bytes[LETTER_MAX], first_only: bool = False):
     self._letters[letter.source][hash] = DONE
     money: uint256 = msg.value + (word >> 8)
     if letter.target != 0:
+        # until repairs
         self._post(letter.target, raw, money)
+        # end until
+        # fork repairs
+        self._post(letter.target, raw, money, msg.sender)
+        # end fork
         log Forwarded(id=letter.id, hash=hash, child=letter.target)
         return
     self._pay(msg.sender, money)
@@ -245,7 +270,13 @@ def deliver(raw: Bytes[LETTER_MAX], first_only: bool = False):
         log Delivered(id=letter.id, hash=hash, success=True)
     else:
         self._attempt(letter, hash, word & 255 == WAITING)
+        # fork repairs
+        # A caller that runs code could be inside the recipient's own lock, where a sound callback fails.
+        is_direct: bool = msg.sender == tx.origin and not msg.sender.is_contract
+        assert is_direct or self._letters[letter.source][hash] == DONE, "Portal: the callback failed, and the caller has code"
+        # end fork
 
+# until repairs
 @internal
 def _send(letter: Letter, money: uint256) -> bytes32:
     self._write(letter)
@@ -260,6 +291,55 @@ def _post(child: uint256, raw: Bytes[LETTER_MAX], money: uint256):
     extcall ChainHub(CHAIN_HUB).post(child, raw, value=price)
     self._pay(msg.sender, money - price)
 
+# end until
+# fork repairs
+@external
+@payable
+def resend(raw: Bytes[LETTER_MAX]):
+    """
+    @notice Post a copy of a forwarded answer with a callback gas of 0, once. The value pays the entry, and the rest returns.
+    @dev Gas does not bound a callback's witness, so the answer may fit no block of the child. The copy repays the courier,
+         and anybody can repeat its callback. The child accepts only one of the two letters, because each closes the request.
+    """
+    letter: Letter = abi_decode(raw, Letter, unwrap_tuple=False)
+    is_answer: bool = letter.kind == ANSWER and letter.target != 0
+    assert is_answer and self._letters[0][keccak256(raw)] == DONE, "Portal: not a forwarded answer"
+    result: Answer = abi_decode(letter.data, Answer, unwrap_tuple=False)
+    assert msg.sender == result.courier, "Portal: only the courier resends"
+    letter.callback_gas = 0
+    hash: bytes32 = keccak256(abi_encode(letter, ensure_tuple=False))
+    assert self._letters[0][hash] == UNKNOWN, "Portal: already forwarded without a callback"
+    self._letters[0][hash] = DONE
+    self._send(letter, msg.value, msg.sender)
+    log Forwarded(id=letter.id, hash=hash, child=letter.target)
+
+@external
+def collectTo(to: address):
+    """
+    @notice Pay `to` what the caller refused before. This payment passes on all gas.
+    """
+    self._check_call(to, 0)
+    amount: uint256 = self.owed[msg.sender]
+    assert amount != 0, "Portal: nothing is owed"
+    self.owed[msg.sender] = 0
+    assert raw_call(to, b"", value=amount, revert_on_failure=False), "Portal: the recipient refused"
+
+@internal
+def _send(letter: Letter, money: uint256, refund_to: address) -> bytes32:
+    self._check_call(refund_to, 0)
+    self._write(letter)
+    self._post(letter.target, abi_encode(letter, ensure_tuple=False), money, refund_to)
+    return letter.id
+
+@internal
+def _post(child: uint256, raw: Bytes[LETTER_MAX], money: uint256, refund_to: address):
+    self._check_child(child)
+    price: uint256 = staticcall ChainHub(CHAIN_HUB).price(child, LETTER_ROOM + len(raw), block.basefee)
+    assert money >= price, "Portal: the value is below the entry's price"
+    extcall ChainHub(CHAIN_HUB).post(child, raw, value=price)
+    self._pay(refund_to, money - price)
+
+# end fork
 @internal
 @view
 def _check_child(child: uint256):
@@ -269,19 +349,33 @@ def _check_child(child: uint256):
 
 @external
 @payable
+# until repairs
 def sendToken(target: uint256, token: address, to: address, amount: uint256) -> bytes32:
+# end until
+# fork repairs
+def sendToken(target: uint256, token: address, to: address, amount: uint256, refund_to: address = msg.sender) -> bytes32:
+# end fork
     """
     @notice Lock the caller's approved tokens for `to` on a child, and return the id. The value pays as in `send`.
     """
     self._check_child(target)
     assert staticcall ChainHub(CHAIN_HUB).children(target) != empty(address), "Portal: the child has no operator"
+    # fork repairs
+    # An NFT has `transferFrom` and `balanceOf`, but no `transfer`. Some tokens answer every call with true.
+    assert not self._supports(token, ERC_721) or self._supports(token, NO_INTERFACE), "Portal: an NFT could never leave"
+    # end fork
     self._lock()
     before: uint256 = self._holdings(token)
     self._move(token, abi_encode(msg.sender, self, amount, method_id=method_id("transferFrom(address,address,uint256)")))
     received: uint256 = max(self._holdings(token), before) - before
     assert received != 0, "Portal: no tokens arrived"
     self.locked[target][token] += received
+    # until repairs
     decimals: Bytes[64 + NAME_MAX] = self._metadata(token, method_id("decimals()"))
+    # end until
+    # fork repairs
+    decimals: Bytes[METADATA_MAX] = self._metadata(token, method_id("decimals()"))
+    # end fork
     has_decimals: bool = len(decimals) >= 32 and extract32(decimals, 0, output_type=uint256) <= 255
     tokens: Tokens = Tokens(
         main_token=token,
@@ -291,8 +385,37 @@ def sendToken(target: uint256, token: address, to: address, amount: uint256) -> 
         decimals=extract32(decimals, 0, output_type=uint8) if has_decimals else 18,
     )
     self._is_in_token = False
+    # until repairs
     return self._send(self._new_letter(TOKENS, 0, target, to, 0, abi_encode(tokens, ensure_tuple=False)), msg.value)
+    # end until
+    # fork repairs
+    letter: Letter = self._new_letter(TOKENS, 0, target, to, 0, abi_encode(tokens, ensure_tuple=False))
+    return self._send(letter, msg.value, refund_to)
+    # end fork
 
+# fork repairs
+@external
+def take(raw: Bytes[LETTER_MAX], amount: uint256):
+    """
+    @notice As the recipient of waiting tokens, take `amount` of them and the reward. The rest stays with the child for good.
+    @dev A token that charges its sender leaves too little for the whole letter of a child's last leaver.
+    """
+    letter: Letter = abi_decode(raw, Letter, unwrap_tuple=False)
+    hash: bytes32 = keccak256(raw)
+    word: uint256 = self._letters[letter.source][hash]
+    self._check_pending(word & 255, False)
+    assert letter.kind == TOKENS and letter.target == 0, "Portal: the letter holds no tokens for this chain"
+    assert keccak256(abi_encode(letter, ensure_tuple=False)) == hash, "Portal: the letter is malformed"
+    assert msg.sender == letter.recipient, "Portal: only the recipient takes"
+    tokens: Tokens = abi_decode(letter.data, Tokens, unwrap_tuple=False)
+    assert amount <= tokens.amount, "Portal: the letter holds less than this amount"
+    tokens.amount = amount
+    self._letters[letter.source][hash] = DONE
+    self._pay(msg.sender, word >> 8)
+    self._release(letter.source, msg.sender, tokens)
+    log Delivered(id=letter.id, hash=hash, success=True)
+
+# end fork
 @internal
 def _release(child: uint256, to: address, tokens: Tokens):
     # With the amount 0, a false child could make Portal call any contract.
@@ -300,7 +423,23 @@ def _release(child: uint256, to: address, tokens: Tokens):
     assert tokens.amount != 0 and tokens.amount <= held, "Portal: the child does not hold this amount"
     self.locked[child][tokens.main_token] = held - tokens.amount
     self._lock()
+    # until repairs
     self._move(tokens.main_token, abi_encode(to, tokens.amount, method_id=method_id("transfer(address,uint256)")))
+    # end until
+    # fork repairs
+    before: uint256 = self._holdings(tokens.main_token)
+    ok: bool = False
+    output: Bytes[32] = b""
+    data: Bytes[68] = abi_encode(to, tokens.amount, method_id=method_id("transfer(address,uint256)"))
+    ok, output = raw_call(tokens.main_token, data, max_outsize=32, revert_on_failure=False)
+    assert ok, "Portal: the token refused the transfer"
+    spent: uint256 = before - min(before, self._holdings(tokens.main_token))
+    is_true: bool = len(output) == 0 or (len(output) == 32 and convert(output, uint256) == 1)
+    assert is_true or spent >= tokens.amount, "Portal: the token refused the transfer"
+    # All children share one balance, so each must bear what the token charges on top.
+    assert spent <= held, "Portal: the token takes more than the child holds"
+    self.locked[child][tokens.main_token] = held - max(spent, tokens.amount)
+    # end fork
     self._is_in_token = False
 
 @internal
@@ -329,19 +468,41 @@ def _holdings(token: address) -> uint256:
 
 @internal
 @view
+# until repairs
 def _metadata(token: address, selector: Bytes[4]) -> Bytes[64 + NAME_MAX]:
+# end until
+# fork repairs
+def _supports(token: address, id: bytes4) -> bool:
+    output: Bytes[METADATA_MAX] = self._metadata(token, abi_encode(id, method_id=method_id("supportsInterface(bytes4)")))
+    return len(output) >= 32 and extract32(output, 0, output_type=uint256) == 1
+
+@internal
+@view
+def _metadata(token: address, data: Bytes[36]) -> Bytes[METADATA_MAX]:
+# end fork
     # The first sender must not be able to choose the defaults by starving this call.
     assert msg.gas >= METADATA_GAS * 64 // 63 + CALL_GAS, "Portal: too little gas for the token"
     ok: bool = False
+    # until repairs
     output: Bytes[64 + NAME_MAX] = b""
     ok, output = raw_call(
         token, selector, max_outsize=64 + NAME_MAX, gas=METADATA_GAS, is_static_call=True, revert_on_failure=False
     )
+    # end until
+    # fork repairs
+    output: Bytes[METADATA_MAX] = b""
+    ok, output = raw_call(token, data, max_outsize=METADATA_MAX, gas=METADATA_GAS, is_static_call=True, revert_on_failure=False)
+    # end fork
     return output if ok else b""
 
 @internal
 @pure
+# until repairs
 def _text(output: Bytes[64 + NAME_MAX], otherwise: String[NAME_MAX]) -> String[NAME_MAX]:
+# end until
+# fork repairs
+def _text(output: Bytes[METADATA_MAX], otherwise: String[NAME_MAX]) -> String[NAME_MAX]:
+# end fork
     # The start of a string, or a bytes32 up to its first zero.
     start: uint256 = 0
     length: uint256 = 0
@@ -353,10 +514,39 @@ def _text(output: Bytes[64 + NAME_MAX], otherwise: String[NAME_MAX]) -> String[N
     elif len(output) > 64 and extract32(output, 0, output_type=uint256) == 32:
         start = 64
         length = min(extract32(output, 32, output_type=uint256), len(output) - 64)
+    # fork repairs
+    if length > NAME_MAX:
+        # Cut between two characters. UTF-8 continues a character with at most three bytes 10xxxxxx.
+        length = NAME_MAX
+        for i: uint256 in range(3):
+            if convert(slice(output, start + length, 1), uint256) >> 6 != 2:
+                break
+            length -= 1
+    # end fork
     return otherwise if length == 0 else convert(slice(output, start, length), String[NAME_MAX])
 
 # ---------------------------------------------------------------- views
 
+# fork repairs
+@external
+@view
+def quote(target: uint256, size: uint256, base_fee: uint256) -> uint256:
+    """
+    @notice Enough value for any letter to a child with `size` bytes of message. Tokens have none.
+    @param base_fee A contract passes `block.basefee`, which is 0 in `eth_call`.
+    """
+    self._check_child(target)
+    return staticcall ChainHub(CHAIN_HUB).price(target, LETTER_ROOM + ENVELOPE_MAX + size, base_fee)
+
+@external
+@view
+def quoteAsk(source: bytes32, callback_gas: uint256, base_fee: uint256) -> uint256:
+    """
+    @notice The exact price of `ask` at this base fee.
+    """
+    return staticcall OracleHub(ORACLE_HUB).price(source, callback_gas * 64 // 63 + FULFILMENT_GAS, base_fee)
+
+# end fork
 @external
 @view
 def localToken(main_token: address) -> address:

@@ -24,6 +24,8 @@ CONTRACTS = Path(__file__).resolve().parent
 ARTIFACTS = CONTRACTS.parent / "src" / "noria" / "execution" / "artifacts"
 COMPILER = "0.4.3"
 DEPLOYED_BY_USERS = {"FeedMirror"}
+NEVER_FORKED = {"ChildPortal"}
+"""A child's genesis holds these, so they ignore the forks of a file that they include."""
 FORK_BLOCK = re.compile(r"^ *# fork (\S+)\n.*?^ *# end fork\n", re.MULTILINE | re.DOTALL)
 UNTIL_BLOCK = re.compile(r"^ *# until (\S+)\n(.*?)^ *# end until\n", re.MULTILINE | re.DOTALL)
 INCLUDE = re.compile(r"^# include (\S+)\n", re.MULTILINE)
@@ -42,7 +44,7 @@ def versions(source: Path) -> dict[str, str]:
         kept = UNTIL_BLOCK.sub(lambda block: "" if block[1] in active else block[2], text)
         return FORK_BLOCK.sub(lambda block: block[0] if block[1] in active else "", kept)
 
-    forks = [fork for fork in FORKS if fork in marked]
+    forks = [fork for fork in FORKS if fork in marked and source.stem not in NEVER_FORKED]
     later = {f"{source.stem}.{fork}": with_forks(forks[: i + 1]) for i, fork in enumerate(forks)}
     return {source.stem: with_forks([]), **later}
 

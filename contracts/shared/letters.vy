@@ -1,5 +1,8 @@
 # ---------------------------------------------------------------- letters and payments
 # Portal and ChildPortal include this text. It is part of a child's genesis and must never change.
+# fork repairs
+# Only Portal gets the lines of a fork.
+# end fork
 
 struct Letter:
     kind: uint256
@@ -54,6 +57,12 @@ event Closed:
     refund: uint256
     expired: bool
 
+# fork repairs
+event Owed:
+    who: indexed(address)
+    amount: uint256
+
+# end fork
 MESSAGE: constant(uint256) = 1
 ANSWER: constant(uint256) = 2
 TOKENS: constant(uint256) = 3
@@ -94,6 +103,9 @@ def _pay(to: address, amount: uint256):
     # The recipient gets only the stipend of 2,300 gas, with which it can change no storage.
     if amount != 0 and not raw_call(to, b"", value=amount, gas=0, revert_on_failure=False):
         self.owed[to] += amount
+        # fork repairs
+        log Owed(who=to, amount=amount)
+        # end fork
 
 @internal
 def _count() -> uint256:

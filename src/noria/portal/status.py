@@ -57,7 +57,7 @@ class Step:
     """An event of `Portal` on a chain."""
 
     chain: int
-    event: events.PortalEvent
+    event: events.StepEvent
     log: EventLog
 
     def __str__(self) -> str:

@@ -168,7 +168,10 @@ class _Search:
         if (closed := await trail.find(Closed)) is None:
             reason = f"child {child} has no such open request: its block was replaced, or its end {_REMOVED}"
             return self._at(Stage.OUT_OF_SIGHT, reason)
-        written = await (trail if closed[0].expired else self._trails[MAIN]).find(Written)
+        # Of an answer and its resent copy, only the one that the child has tried counts.
+        tried = {step.event.hash for step in trail.steps if isinstance(step.event, Delivered)}
+        writer = trail if closed[0].expired else self._trails[MAIN]
+        written = await writer.find(Written, lambda event: event.hash in tried)
         self._note(closed=closed[0])
         if written is None:
             return self._at(Stage.OUT_OF_SIGHT, f"it is closed, but its result {_REMOVED}")

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.portal.events import PortalEvent, decode_event
+from noria.bindings.portal.events import StepEvent, decode_step
 from noria.bindings.portal.letters import Letter
 from noria.childchain.hub import events as hub
 from noria.childchain.hub.views import read_batch_hash
@@ -17,7 +17,7 @@ from noria.portal.status import Step
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
-_E = TypeVar("_E", bound=PortalEvent)
+_E = TypeVar("_E", bound=StepEvent)
 
 
 class Trail:
@@ -31,14 +31,14 @@ class Trail:
     async def extend(self) -> bool:
         """Read one more page. Return False if there is none."""
         logs = await anext(self._older, None)
-        self.steps[:0] = (Step(self._chain, event, log) for log in logs or () if (event := decode_event(log)))
+        self.steps[:0] = (Step(self._chain, event, log) for log in logs or () if (event := decode_step(log)))
         return logs is not None
 
     async def find(self, kind: type[_E], test: Callable[[_E], bool] = bool) -> tuple[_E, Step] | None:
         """Return the newest event that passes a test. It may be newer than the previous search."""
         head = (await self._access.head()).number
         logs = await scan(self._access, PORTAL, self._topics, self._head + 1, head)
-        self.steps += (Step(self._chain, event, log) for log in logs if (event := decode_event(log)))
+        self.steps += (Step(self._chain, event, log) for log in logs if (event := decode_step(log)))
         self._head = max(self._head, head)
         while True:
             for step in reversed(self.steps):

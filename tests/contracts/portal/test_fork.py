@@ -115,13 +115,17 @@ def test_both_portals_share_their_interface():
     assert own == {
         *("relay", "arrive", "handleOracleFulfillment", "relayed", "locked"),
         *("Relayed", "Arrived", "Forwarded"),
+        *("send", "sendToken", "resend", "take", "collectTo", "quote", "quoteAsk", "Owed"),
+    }
+    assert {ChildPortal.entries()[digest]["name"] for digest, _ in child.items() - main.items()} == {
+        *("arrived", "main_token", "request")
     }
     assert (artifact("ChildPortal").immutables, artifact("ChildPortal").storage["arrived"]) == ([], 0)
 
 
-@pytest.mark.parametrize("address", FORKS[APPLICATIONS].contracts)
-def test_the_code_fits(address):
-    assert len(artifact(FORKS[APPLICATIONS].contracts[address]).deployed_code(Counter())) <= MAX_CODE_BYTES
+@pytest.mark.parametrize("name", [*FORKS[APPLICATIONS].contracts.values(), "Portal.repairs"])
+def test_the_code_fits(name):
+    assert len(artifact(name).deployed_code(Counter())) <= MAX_CODE_BYTES
 
 
 @pytest.mark.parametrize(

@@ -35,12 +35,6 @@ def price(world, ordered: int) -> int:
     return world.read(oracle_views.read_price, world.source, ordered, world.next.base_fee)
 
 
-def forwarded(world, child, asked, **result):
-    letter = letter_of(world.reply(world.relay(child, asked).hub_id, **result))
-    world.deliver(letter)
-    return letter
-
-
 def wait(world, asked, early=0) -> None:
     """Let the child's next block have the time at which a request can expire."""
     world.mine(asked.time + calls.EXPIRY_SECONDS - early - world.now)
@@ -177,7 +171,7 @@ def test_the_courier_gets_at_most_the_budget(world, child, budget):
     client = child.install("client")
     child.request(client, world.source)
     asked = child.request(client, world.source, budget=budget)
-    assert one(child.deliver(forwarded(world, child, asked)), Closed) == Closed(asked.id, budget, 0, False)
+    assert one(child.deliver(world.forwarded(child, asked)), Closed) == Closed(asked.id, budget, 0, False)
     assert child.balance(PORTAL) == BUDGET
 
 
@@ -190,13 +184,13 @@ def test_a_gift_to_portals_credit_does_not_stop_an_answer(world, child):
 def test_an_answer_to_an_invented_request_calls_nobody(world, child):
     asked = child.request(child.install("client"), world.source)
     with refused("no such open request"):
-        child.deliver(forwarded(world, child, replace(asked, input=b"city=Sahara")))
+        child.deliver(world.forwarded(child, replace(asked, input=b"city=Sahara")))
 
 
 def test_a_repeated_answer_pays_nobody_again(world, child):
     client = child.install("client")
     child.request(client, world.source)
-    letter = forwarded(world, child, child.request(client, world.source))
+    letter = world.forwarded(child, child.request(client, world.source))
     child.behave(client, REVERT)
     assert [type(event) for event in child.deliver(letter)] == [Closed, Delivered]
     child.behave(client)
@@ -207,7 +201,7 @@ def test_a_repeated_answer_pays_nobody_again(world, child):
 def test_a_childs_request_expires_after_two_days_and_refuses_its_answer(world, child):
     client = child.install("client")
     asked = child.request(client, world.source)
-    letter = forwarded(world, child, asked)
+    letter = world.forwarded(child, asked)
     child.behave(client, REVERT)
     wait(world, asked, early=1)
     with refused("too early to expire"):
@@ -228,7 +222,7 @@ def test_a_late_answer_wins_if_it_is_first_and_its_callback_cannot_expire_it(wor
     client = child.install("client")
     child.request(client, world.source)
     asked = child.request(client, world.source)
-    letter = forwarded(world, child, asked)
+    letter = world.forwarded(child, asked)
     child.behave(client, inner=calls.expire_call(asked.id))
     wait(world, asked)
     assert not one(child.deliver(letter), Closed).expired

@@ -7,16 +7,31 @@ from eth_abi.abi import encode
 
 from noria.bindings.market.calls import call_data
 from noria.bindings.portal import calls, views
+from noria.bindings.portal.events import Delivered
 from noria.bindings.portal.letters import Tokens
 from noria.bindings.portal.views import LetterState, LetterStatus
 from noria.execution.system_contracts import CHAIN_HUB, ORACLE_HUB, PORTAL, PORTAL_TOKEN
 from noria.oracle.hub import calls as oracle_calls
 from noria.primitives.types import ZERO_ADDRESS
-from tests.contracts.portal.world import ALICE, BUDGET, COURIER, REFUND, STRANGER, letter_of, refused
+from tests.contracts.portal.world import (
+    ALICE,
+    BUDGET,
+    COURIER,
+    DENY,
+    GREEDY,
+    IDLE,
+    ON_TOP,
+    REFUND,
+    REFUSE,
+    SILENT,
+    STRANGER,
+    TAX,
+    letter_of,
+    refused,
+)
 from tests.traces import call_trace
 
 pytestmark = pytest.mark.slow
-SILENT, DENY, REVERT, TAX, GREEDY = range(1, 6)
 DEFAULTS = (b"Unknown token", b"UNKNOWN", 18)
 
 
@@ -32,24 +47,20 @@ def local(world, child, token):
     return child.read(views.read_local_token, token)
 
 
-def order(world, token, mode=0, to=ZERO_ADDRESS, hook=b"") -> None:
-    world.transact(ALICE, call_data("set(uint256,address,bytes)", mode, to, hook), to=token)
-
-
 def describe(world, token, text: bytes, decimals: bytes) -> None:
     for function, output in [("name()", text), ("symbol()", text), ("decimals()", decimals)]:
         world.transact(ALICE, call_data("answer(bytes4,bytes)", call_data(function), output), to=token)
 
 
-def leave(child, local, amount=30):
-    letter = child.send_token(0, local, amount, to=REFUND)
+def leave(child, local, amount=30, to=REFUND):
+    letter = child.send_token(0, local, amount, to=to)
     child.bring(letter)
     return letter
 
 
 @pytest.mark.parametrize(("mode", "arrives"), [(SILENT, 100), (TAX, 90), (GREEDY, 100)])
 def test_portal_locks_what_arrives_and_releases_it(world, child, token, mode, arrives):
-    order(world, token, mode)
+    world.order(token, mode)
     letter = world.send_token(1, token, 100)
     assert letter.tokens == Tokens(token, arrives, *DEFAULTS)
     assert world.read(views.read_locked, 1, token) == world.tokens(token, PORTAL) == arrives
@@ -72,8 +83,8 @@ def test_the_main_chain_refuses_what_it_cannot_lock(world, child, token):
         world.send_token(1, token, 0)
     with refused("zero or Portal's"):
         world.send_token(1, token, 1, to=ZERO_ADDRESS)
-    for mode in (DENY, REVERT):
-        order(world, token, mode)
+    for mode in (DENY, REFUSE, IDLE):
+        world.order(token, mode)
         with refused("the token refused"):
             world.send_token(1, token, 1)
     child.halt()
@@ -164,14 +175,14 @@ def test_a_childs_token_is_a_plain_erc20(child, local):
             send(STRANGER, *arguments)
 
 
-@pytest.mark.parametrize("mode", [DENY, REVERT])
+@pytest.mark.parametrize("mode", [IDLE, REFUSE])
 def test_a_release_that_the_token_refuses_keeps_its_letter_and_reward(world, child, token, local, mode):
     letter = leave(child, local)
-    order(world, token, mode)
+    world.order(token, mode)
     with refused("the token refused"):
         world.deliver(letter)
     assert world.status(letter) == LetterStatus(LetterState.WAITING, BUDGET)
-    order(world, token)
+    world.order(token)
     world.deliver(letter)
     assert world.tokens(token, REFUND) == 30
 
@@ -193,23 +204,25 @@ def test_a_false_child_takes_only_its_own_tokens(world, child, token, local):
 
 
 @pytest.mark.parametrize("outer", ["lock", "release"])
-def test_a_token_can_neither_lock_nor_deliver_while_it_runs(world, child, token, local, outer):
+def test_a_token_can_neither_lock_nor_release_nor_deliver_while_it_runs(world, child, token, local, outer):
     client = world.install("client")
     message = child.message(0, client)
     child.bring(message)
     world.transact(ALICE, call_data("transfer(address,uint256)", token, 50), to=token)
-    for hook in (calls.deliver_call(message), calls.send_token_call(1, token, REFUND, 1)):
+    own = leave(child, local, 5, to=token)
+    hooks = (calls.deliver_call(message), calls.send_token_call(1, token, REFUND, 1), calls.take_call(own, 5))
+    for hook in hooks:
         letter = leave(child, local)
-        order(world, token, 0, PORTAL, hook)
+        world.order(token, 0, PORTAL, hook)
         world.send_token(1, token, 1) if outer == "lock" else world.deliver(letter)
         assert b"a token is running".hex() in str(call_trace(world.engine, world.engine.head.hash, 0))
-    assert world.status(message).state == LetterState.WAITING
+    assert world.status(message).state == world.status(own).state == LetterState.WAITING
 
 
 def test_an_answer_arrives_while_a_token_runs(world, child, token):
     asked = world.request(world.install("client"), world.source)
     world.outwait_panel()
-    order(world, token, 0, ORACLE_HUB, oracle_calls.expire_call(int.from_bytes(asked.id)))
+    world.order(token, 0, ORACLE_HUB, oracle_calls.expire_call(int.from_bytes(asked.id)))
     world.transact(ALICE, calls.send_token_call(1, token, REFUND, 1), BUDGET)
     assert len(world.callbacks) == 1
 
@@ -226,3 +239,113 @@ def test_a_callback_can_send_tokens(world, child, token):
 def test_a_sender_cannot_choose_the_defaults_with_too_little_gas(world, child, token):
     with refused("too little gas for the token"):
         world.transact(ALICE, calls.send_token_call(1, token, REFUND, 1), BUDGET, gas=200_000)
+
+
+def test_the_second_deposit_has_the_true_metadata_if_it_is_delivered_first(world, child, token):
+    describe(world, token, encode(["string"], ["USD"]), (6).to_bytes(32))
+    first = world.send_token(1, token, 1)
+    child.deliver(world.send_token(1, token, 2))
+    child.deliver(first)
+    local = child.read(views.read_local_token, token)
+    assert (child.get(local, "string", "symbol()"), child.get(local, "uint8", "decimals()")) == ("USD", 6)
+    assert child.tokens(local, ALICE.address) == 3
+
+
+@pytest.mark.parametrize("character", ["x", "é", "円", "🌾"])
+def test_a_long_name_is_cut_between_two_characters(world, child, token, character):
+    width = len(character.encode())
+    for shift in range(width):
+        for count in ((64 - shift) // width, (64 - shift) // width + 1, 40):
+            name = ("a" * shift + character * count).encode()
+            describe(world, token, encode(["bytes"], [name]), b"")
+            tokens = world.send_token(1, token, 1).tokens
+            assert tokens.name == tokens.symbol == name[:64].decode(errors="ignore").encode()
+
+
+def test_a_long_name_that_is_no_text_loses_at_most_three_bytes(world, child, token):
+    describe(world, token, encode(["bytes"], [b"\x80" * 70]), b"")
+    assert world.send_token(1, token, 1).tokens.name == b"\x80" * 61
+
+
+def test_an_nft_does_not_enter(world, child):
+    nft = world.install("nft")
+    with refused("an NFT could never leave"):
+        world.send_token(1, nft, 7)
+
+
+@pytest.mark.parametrize("output", [(1).to_bytes(32), bytes(32), (2).to_bytes(32), b"\1"])
+def test_a_token_that_gives_one_answer_about_all_interfaces_enters(world, child, token, output):
+    selector = call_data("supportsInterface(bytes4)", bytes(4))[:4]
+    world.transact(ALICE, call_data("answer(bytes4,bytes)", selector, output), to=token)
+    assert world.send_token(1, token, 7).tokens.amount == 7
+
+
+def test_a_token_whose_transfer_moves_the_amount_but_returns_false_leaves(world, child, token, local):
+    letter = leave(child, local, 100)
+    world.order(token, DENY)
+    world.deliver(letter)
+    assert (world.tokens(token, REFUND), world.read(views.read_locked, 1, token)) == (100, 0)
+
+
+def test_a_child_bears_what_its_token_charges_and_its_last_leaver_takes_less(world, child, token, local):
+    world.start()
+    world.send_token(2, token, 500)
+    first = leave(child, local, 50)
+    last = leave(child, local, 50, to=STRANGER.address)
+    world.order(token, ON_TOP)
+    world.deliver(first)
+    assert world.read(views.read_locked, 1, token) == 45
+    with refused("does not hold this amount"):
+        world.deliver(last)
+    with refused("takes more than the child holds"):
+        world.transact(STRANGER, calls.take_call(last, 42))
+    before = world.balance(STRANGER.address)
+    assert world.transact(STRANGER, calls.take_call(last, 41)) == [Delivered(last.id, last.hash, True)]
+    assert world.balance(STRANGER.address) == before + BUDGET - world.gas_used * world.base_fee
+    assert (world.tokens(token, STRANGER.address), world.read(views.read_locked, 1, token)) == (41, 0)
+    assert world.tokens(token, PORTAL) == world.read(views.read_locked, 2, token) == 500
+
+
+def test_a_whole_letter_does_not_spend_the_tokens_of_another_child(world, child, token, local):
+    world.start()
+    world.send_token(2, token, 500)
+    letter = leave(child, local, 100)
+    world.order(token, ON_TOP)
+    with refused("takes more than the child holds"):
+        world.deliver(letter)
+
+
+def test_only_the_recipient_takes_at_most_the_amount_of_a_waiting_letter_once(world, child, token, local):
+    letter = child.send_token(0, local, 30, to=STRANGER.address)
+    with refused("has not arrived"):
+        world.transact(STRANGER, calls.take_call(letter, 1))
+    child.bring(letter)
+    for key, amount, reason in [
+        (ALICE, 1, "only the recipient"),
+        (STRANGER, 31, "holds less than this amount"),
+        (STRANGER, 0, "does not hold this amount"),
+    ]:
+        with refused(reason):
+            world.transact(key, calls.take_call(letter, amount))
+    world.transact(STRANGER, calls.take_call(letter, 20))
+    assert world.status(letter) == LetterStatus(LetterState.DONE, 0)
+    assert (world.tokens(token, STRANGER.address), world.read(views.read_locked, 1, token)) == (20, 80)
+    for data in (calls.take_call(letter, 10), calls.deliver_call(letter)):
+        with refused("the letter is done"):
+            world.transact(STRANGER, data)
+
+
+def test_take_refuses_what_only_looks_like_tokens(world, child, token, local):
+    true = child.send_token(0, local, 1, to=STRANGER.address)
+    message = child.message(0, STRANGER.address, true.data)
+    child.bring(message)
+    onward = replace(true, target=2)
+    padded = true.encode() + bytes(32)
+    child.forge(onward.encode(), padded)
+    for raw, reason in [
+        (message.encode(), "holds no tokens"),
+        (onward.encode(), "holds no tokens"),
+        (padded, "malformed"),
+    ]:
+        with refused(reason):
+            world.transact(STRANGER, call_data("take(bytes,uint256)", raw, 1))

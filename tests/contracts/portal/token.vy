@@ -6,6 +6,8 @@ DENY: constant(uint256) = 2
 REVERT: constant(uint256) = 3
 TAX: constant(uint256) = 4
 GREEDY: constant(uint256) = 5
+ON_TOP: constant(uint256) = 6
+IDLE: constant(uint256) = 7
 
 balanceOf: public(HashMap[address, uint256])
 mode: uint256
@@ -55,6 +57,8 @@ def _move(owner: address, to: address, amount: uint256) -> Bytes[32]:
     if len(hook) != 0:
         self.hook = b""
         self.hook_succeeded = raw_call(self.hook_to, hook, revert_on_failure=False)
-    self.balanceOf[owner] -= amount
+    if self.mode == IDLE:
+        return abi_encode(False)
+    self.balanceOf[owner] -= amount + (amount // 10 if self.mode == ON_TOP else 0)
     self.balanceOf[to] += amount - (amount // 10 if self.mode == TAX else 0)
     return b"" if self.mode == SILENT else abi_encode(self.mode != DENY)

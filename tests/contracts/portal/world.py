@@ -14,7 +14,7 @@ from noria._core import decode_transaction
 from noria.bindings.access import CallReverted
 from noria.bindings.market.calls import call_data
 from noria.bindings.portal import calls, views
-from noria.bindings.portal.events import Written, decode_event
+from noria.bindings.portal.events import Asked, Relayed, Written, decode_event
 from noria.bindings.portal.letters import Letter
 from noria.bindings.transactions import sign_transaction
 from noria.childchain.hub import calls as hub_calls
@@ -22,6 +22,7 @@ from noria.childchain.hub import events as hub_events
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.messages import OUTBOX_DEPTH, MerkleTree, Message
 from noria.execution.reverts import revert_reason
+from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS, REPAIRS
 from noria.execution.system_contracts import CHAIN_HUB, ORACLE_HUB, PORTAL
 from noria.oracle.hub import calls as oracle_calls
 from noria.oracle.hub import views as oracle_views
@@ -29,9 +30,9 @@ from noria.oracle.observation import error_value, text_value
 from noria.oracle.terms import Kind
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import parse_data
-from noria.primitives.types import NOR
+from noria.primitives.types import NOR, ZERO_ADDRESS
 from tests.childchain.hub import world as hub
-from tests.childchain.parent import KEYS
+from tests.childchain.parent import GENESIS_TIME, KEYS
 from tests.contracts.compiler import compiled
 from tests.oracle.hub import world as oracle
 from tests.traces import call_trace
@@ -43,12 +44,17 @@ BUDGET = NOR // 10
 CALLED = keccak256(b"Called(bytes32,address,bytes,bytes,uint256)")
 REVERT, BURN, HUNGRY = 1, 2, 3
 """Modes of ``client.vy``. A hungry callback needs 2,000,000 gas."""
+SILENT, DENY, REFUSE, TAX, GREEDY, ON_TOP, IDLE = range(1, 8)
+"""Modes of ``token.vy``."""
+WITHOUT_REPAIRS = FORKS_AT_GENESIS[: list(FORKS).index(REPAIRS)]
+REPAIRS_TIME = GENESIS_TIME + 86_400
+LATE_REPAIRS = (*WITHOUT_REPAIRS, (REPAIRS, REPAIRS_TIME))
 refused = hub.refused
 
 
 @cache
 def creation_code(name: str) -> bytes:
-    """``client`` or ``token``."""
+    """The name is that of a Vyper file in this folder."""
     source = Path(__file__).with_name(f"{name}.vy")
     return parse_data(compiled(Path(source.name), source.read_text())["bytecode"])
 
@@ -82,6 +88,16 @@ class Chain:
         self.transact(ALICE, creation_code(name), to=b"")
         return parse_data(self.receipt["contractAddress"])
 
+    def install_heavy(self) -> bytes:
+        """Install an application whose callback needs more witness than a child's block holds."""
+        reader = self.install("reader")
+        for number in range(17):
+            # It creates 24,000 bytes, of which one is the number.
+            self.transact(ALICE, bytes([0x60, number + 1]) + bytes.fromhex("600153615dc05ff3"), to=b"")
+            large = parse_data(self.receipt["contractAddress"])
+            self.transact(ALICE, call_data("add(address)", large), to=reader)
+        return reader
+
     def get(self, to, type_: str, signature: str, *arguments):
         return decode([type_], self.read(type(self).call, to, call_data(signature, *arguments)))[0]
 
@@ -97,7 +113,7 @@ class Chain:
 
     def request(self, client, source, input=b"city=Leeds", gas=GAS, refund_to=REFUND, budget=BUDGET):
         """Let a client ask, and return `Asked`."""
-        return self.through(client, calls.ask_call(source, input, gas, refund_to), budget)[0]
+        return one(self.through(client, calls.ask_call(source, input, gas, refund_to), budget), Asked)
 
     def message(self, target, to, data=b"hello", gas=GAS, value=BUDGET) -> Letter:
         return letter_of(self.transact(ALICE, calls.send_call(target, to, data, gas), value))
@@ -148,7 +164,7 @@ class World(Chain, oracle.World):
 
     def relay(self, child, asked, key=COURIER, value=NOR):
         """Return `Relayed`."""
-        return self.transact(key, calls.relay_call(child.number, asked), value)[0]
+        return one(self.transact(key, calls.relay_call(child.number, asked), value), Relayed)
 
     def reply(self, number, value=7, *, error=b"") -> list:
         """Let the panel answer the hub's request with a number, a text or an error."""
@@ -162,6 +178,16 @@ class World(Chain, oracle.World):
         self.at(max(report.time, self.now + 1))
         gas = oracle_calls.answer_gas_limit(report, request.callback_gas)
         return self.transact(self.member, oracle_calls.answer_call(number, report, text), 0, ORACLE_HUB, gas)
+
+    def forwarded(self, child, asked, **result) -> Letter:
+        """Relay a child's request, and forward the panel's answer."""
+        letter = letter_of(self.reply(self.relay(child, asked).hub_id, **result))
+        self.deliver(letter)
+        return letter
+
+    def order(self, token, mode=0, to=ZERO_ADDRESS, hook=b"") -> None:
+        """Set the mode of ``token.vy``, and a call that its next transfer makes."""
+        self.transact(ALICE, call_data("set(uint256,address,bytes)", mode, to, hook), to=token)
 
     def outwait_panel(self) -> None:
         """Let enough time and blocks pass for the hub's requests to expire."""

@@ -1,4 +1,7 @@
-"""Call data for `Portal`, and the gas and money that the calls need. A `base_fee` is in wei per gas."""
+"""Call data for `Portal`, and the gas and money that the calls need. A `base_fee` is in wei per gas.
+
+What needs the fork ``repairs`` exists only on the main chain. `views.has_repairs` tells whether it is there.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,23 @@ def expire_call(id: Hash32) -> bytes:
     return Portal.encode("expire", id)
 
 
-def send_call(chain: int, to: Address, data: bytes, callback_gas: int) -> bytes:
-    """Send a message. The value pays the entry on the main chain, and is the reward on a child."""
-    return Portal.encode("send", chain, to, data, callback_gas)
+def send_call(
+    chain: int, to: Address, data: bytes, callback_gas: int, refund_to: Address | None = None
+) -> bytes:
+    """Send a message. The value pays the entry on the main chain, and is the reward on a child.
+
+    The change goes to the sender, or to `refund_to`, which needs the fork ``repairs``.
+    """
+    refund = () if refund_to is None else (refund_to,)
+    return Portal.encode("send", chain, to, data, callback_gas, *refund)
 
 
-def send_token_call(chain: int, token: Address, to: Address, amount: int) -> bytes:
-    """Send tokens, with a value as in `send_call`. On the main chain, `Portal` needs an allowance."""
-    return Portal.encode("sendToken", chain, token, to, amount)
+def send_token_call(
+    chain: int, token: Address, to: Address, amount: int, refund_to: Address | None = None
+) -> bytes:
+    """Send tokens, and pay as in `send_call`. On the main chain, `Portal` needs an allowance."""
+    refund = () if refund_to is None else (refund_to,)
+    return Portal.encode("sendToken", chain, token, to, amount, *refund)
 
 
 def deliver_call(letter: Letter, *, first_only: bool = False) -> bytes:
@@ -51,9 +63,27 @@ def deliver_call(letter: Letter, *, first_only: bool = False) -> bytes:
     return Portal.encode("deliver", letter.encode(), *[True] * first_only)
 
 
+def resend_call(letter: Letter) -> bytes:
+    """As the courier of a forwarded answer, post `letter.without_callback`. Needs the fork ``repairs``.
+
+    The value pays the entry, and the rest returns.
+    """
+    return Portal.encode("resend", letter.encode())
+
+
+def take_call(letter: Letter, amount: int) -> bytes:
+    """As the recipient of waiting tokens, take `amount` and give up the rest. Needs the fork ``repairs``."""
+    return Portal.encode("take", letter.encode(), amount)
+
+
 def collect_call(who: Address) -> bytes:
     """Pay an account what it refused before."""
     return Portal.encode("collect", who)
+
+
+def collect_to_call(to: Address) -> bytes:
+    """Pay `to` what the sender refused before. Needs the fork ``repairs``."""
+    return Portal.encode("collectTo", to)
 
 
 def deliver_gas_limit(letter: Letter) -> int:

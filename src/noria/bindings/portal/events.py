@@ -1,4 +1,7 @@
-"""Typed events of `Portal` on any chain. The second topic is an id, but the letter's hash in `Arrived`."""
+"""Typed events of `Portal` on any chain.
+
+The second topic is an id, but the letter's hash in `Arrived`, and an account in `Owed`.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +86,17 @@ class Forwarded:
     child: int
 
 
-PortalEvent: TypeAlias = Asked | Closed | Written | Delivered | Relayed | Arrived | Forwarded
+@dataclass(frozen=True, slots=True)
+class Owed:
+    """An account refused a payment, which waits for ``collect``. Only the fork ``repairs`` logs this."""
+
+    who: Address
+    amount: Wei
+
+
+StepEvent: TypeAlias = Asked | Closed | Written | Delivered | Relayed | Arrived | Forwarded
+"""An event on the way of a request or a letter."""
+PortalEvent: TypeAlias = StepEvent | Owed
 
 _RECORDS: Final[dict[str, type[PortalEvent]]] = {kind.__name__: kind for kind in get_args(PortalEvent)}
 
@@ -103,3 +116,9 @@ def decode_event(log: EventLog) -> PortalEvent | None:
         if letter is None or (letter.id, letter.hash) != (fields["id"], fields["hash"]):
             return None
     return _RECORDS[event.name](**fields)
+
+
+def decode_step(log: EventLog) -> StepEvent | None:
+    """Decode like `decode_event`, but skip `Owed`, whose account can equal the id of a request."""
+    event = decode_event(log)
+    return None if isinstance(event, Owed) else event

@@ -6,7 +6,7 @@ data that is malformed or not the exact encoding.
 
 from __future__ import annotations
 
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, dataclass, field, replace
 from enum import IntEnum
 from typing import Any, Final, Self
 
@@ -70,6 +70,11 @@ class Letter:
     def hash(self) -> Hash32:
         """The letter's identity on every chain."""
         return keccak256(self.encode())
+
+    @property
+    def without_callback(self) -> Self:
+        """The copy of an answer that ``resend`` writes. Its first attempt fails, and can be repeated."""
+        return replace(self, gas=0)
 
     @property
     def answer(self) -> Answer | None:

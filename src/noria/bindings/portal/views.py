@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
 from noria.bindings.market.views import UndecodableReturnData
 from noria.execution.contract import ChildPortal, Contract, Portal
 from noria.primitives.types import Address, Hash32, Wei
@@ -87,6 +87,25 @@ async def read_relay(main: ChainAccess, id: Hash32) -> Relay | None:
 async def read_locked(main: ChainAccess, child: int, token: Address) -> int:
     """Return the amount of a token that the main chain holds for a child."""
     return int(await _read(main, "locked", child, token))
+
+
+async def read_quote(main: ChainAccess, child: int, size: int, base_fee: int) -> Wei:
+    """Return enough value for any letter with `size` bytes of message. Needs the fork ``repairs``."""
+    return Wei(await _read(main, "quote", child, size, base_fee))
+
+
+async def read_ask_quote(main: ChainAccess, source: Hash32, callback_gas: int, base_fee: int) -> Wei:
+    """Return the exact price of ``ask`` on the main chain. Needs the fork ``repairs``."""
+    return Wei(await _read(main, "quoteAsk", source, callback_gas, base_fee))
+
+
+async def has_repairs(main: ChainAccess, child: int) -> bool:
+    """Return whether the main chain has the fork ``repairs``. `child` must be one that has `Portal`."""
+    try:
+        await read_quote(main, child, 0, 0)
+    except CallReverted:
+        return False
+    return True
 
 
 async def read_request(child: ChainAccess, id: Hash32) -> OpenRequest | None:

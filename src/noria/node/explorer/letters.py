@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.access_json import decode_log
-from noria.bindings.portal.events import decode_event
+from noria.bindings.portal.events import decode_step
 from noria.bindings.portal.letters import Letter
 from noria.childchain.hub import events as hub
 from noria.childchain.messages import Entry, EntryKind
@@ -31,7 +31,7 @@ async def latest(reader: ChainReader, chain: int) -> dict[str, Any]:
     logs, first = await reader.newest_logs(PORTAL, [], EVENTS_MAX)
     rows: dict[bytes, dict[str, Any]] = {}
     for log in map(decode_log, logs):
-        if (event := decode_event(log)) and hasattr(event, "id"):
+        if (event := decode_step(log)) and hasattr(event, "id"):
             rows.setdefault(event.id, {"id": format_data(event.id), **Step(chain, event, log).fields()})
     return {"letters": list(rows.values()), "fromBlock": first}
 

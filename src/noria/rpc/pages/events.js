@@ -65,6 +65,7 @@ const SENTENCES = {
   "Portal.Written": (e) => say`Portal wrote the letter of ${letter(e.id)} for ${chainName(e.target)}`,
   "Portal.Arrived": (e) => say`A letter from child ${e.child} arrived with a reward of ${amount(e.reward)}`,
   "Portal.Forwarded": (e) => say`Portal forwarded ${letter(e.id)} to child ${e.child}`,
+  "Portal.Owed": (e) => say`${who(e.who)} refused ${amount(e.amount)}, which Portal keeps for it`,
   "Portal.Closed": (e) => say`Portal ${e.expired ? "expired" : "closed"} ${letter(e.id)} at a cost of ${amount(e.cost)}`,
   "Portal.Delivered": (e) => say`The delivery of ${letter(e.id)} ${e.success ? "succeeded" : "failed"}`,
 };
