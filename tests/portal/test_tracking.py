@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.logs import scan
 from noria.bindings.portal import calls
 from noria.childchain.hub.periods import window_end
 from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import SOURCE_FEE_MAX, letter_cost, request_cost
-from noria.portal.logs import scan
 from noria.portal.status import Action, Stage
 from noria.primitives.amounts import exact_amount
 from tests.contracts.portal.world import ALICE, BUDGET, COURIER, GAS, REFUND, REVERT, World, letter_of

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from noria.bindings.access import ChainAccess
+from noria.bindings.logs import pages, scan
 from noria.bindings.portal.events import StepEvent, decode_step
 from noria.bindings.portal.letters import Letter
 from noria.childchain.hub import events as hub
 from noria.childchain.hub.views import read_batch_hash
 from noria.childchain.messages import Batch, EntryKind, Message
 from noria.execution.system_contracts import CHAIN_HUB, GATEWAY, PORTAL
-from noria.portal.logs import pages, scan
 from noria.portal.status import Step
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32

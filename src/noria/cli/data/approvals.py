@@ -15,7 +15,6 @@ from noria.cli.data.owner_options import (
     NameArgument,
     OwnerOptions,
     YesOption,
-    confirm,
     open_folder,
     published,
 )
@@ -24,7 +23,7 @@ from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
 from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show, warn
+from noria.cli.shared.output import confirm, note, show, warn
 from noria.cli.shared.quantities import parse_fuel
 from noria.datasets.arguments import describe_arguments, describe_choices, parse_choices
 from noria.datasets.errors import DataError

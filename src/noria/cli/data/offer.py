@@ -16,7 +16,6 @@ from noria.cli.data.owner_options import (
     NameArgument,
     OwnerOptions,
     YesOption,
-    confirm,
     open_folder,
     owner_key,
     published,
@@ -26,7 +25,7 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, amount_option, connected
 from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show, warn
+from noria.cli.shared.output import confirm, note, show, warn
 from noria.datasets.hub.calls import close_call, publish_call, set_price_call
 from noria.datasets.hub.views import Published, read_fee, read_set
 from noria.datasets.listing import write_listing

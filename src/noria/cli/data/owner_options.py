@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -76,11 +75,3 @@ async def published(access: ChainAccess, folder: PrivateFolder, options: OwnerOp
         name = folder.rules.name
         raise CommandError(f"the chain does not have {name}: run `noria data publish --resume {name}`")
     return found
-
-
-def confirm(question: str, yes: bool) -> None:
-    """Return only if the user agrees."""
-    if not yes and not sys.stdin.isatty():
-        raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
-    if not yes and not typer.confirm(question, err=True):
-        raise CommandError("nothing has changed")

@@ -1,12 +1,13 @@
-"""A command's result on standard output, and its remarks on standard error."""
+"""A command's result on standard output, and its remarks and questions on standard error."""
 
 from __future__ import annotations
 
 import json
+import sys
 
 import typer
 
-from noria.cli.shared.errors import one_line
+from noria.cli.shared.errors import BadArgument, CommandError, one_line
 
 
 def show(json_output: bool, text: str, /, **fields: object) -> None:
@@ -22,3 +23,11 @@ def note(message: str) -> None:
 def warn(message: str) -> None:
     """Print a warning on standard error."""
     typer.echo(f"warning: {one_line(message)}", err=True)
+
+
+def confirm(question: str, yes: bool) -> None:
+    """Return only if the user agrees."""
+    if not yes and not sys.stdin.isatty():
+        raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
+    if not yes and not typer.confirm(question, err=True):
+        raise CommandError("nothing has changed")

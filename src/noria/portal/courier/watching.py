@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from noria.bindings.access import EventLog, Head, HistoryAccess
+from noria.bindings.logs import Topics, pages
 from noria.execution.system_contracts import PORTAL
-from noria.portal.logs import Topics, pages
 
 REORGANISATION_SECONDS: Final = 3 * 3_600
 """Covers the main chain's time to finality, and the age at which an operator replaces its blocks."""
