@@ -43,7 +43,7 @@ def install(name: str, *files: str, requires: tuple[str, ...] = (), version: str
 
 def paths(packed: Packed, top: str) -> set[str]:
     names = {entry.path.removeprefix(top) for entry in packed.version.entries if entry.path.startswith(top)}
-    return {name for name in names if not name.startswith(("wsgiref/", "socketserver.py"))}
+    return {name for name in names if not name.startswith(("dbm/", "wsgiref/", "socketserver.py"))}
 
 
 @pytest.mark.parametrize(
@@ -130,6 +130,25 @@ def test_declared_requirements_bring_their_extras_and_includes() -> None:
         "packages: base 2.0, egg 2.0, forms 2.0, hashed 2.0, quick 2.0, toml 2.0",
         "lines that name no package and no readable file: requirements.txt:4, requirements.txt:6",
     ]
+
+
+def test_an_installed_version_that_is_not_the_declared_one_is_named() -> None:
+    for name in ("Pinned", "ranged", "met", "elsewhere", "gunicorn"):
+        install(name, f"{name}.py")
+    lines = "pinned==1.5\nranged>=1,<2\nmet~=2.0\nelsewhere==1; os_name == 'nt'\ngunicorn==1"
+    write({"app.py": "", "requirements.txt": lines})
+    assert pack(".").lines[-1] == (
+        "warning: the installed versions are sent, and differ from the declared ones: "
+        "Pinned 2.0 (not ==1.5), ranged 2.0 (not <2,>=1)"
+    )
+
+
+def test_sqlalchemy_2_0_travels_without_its_optional_extensions_and_with_its_entry_points() -> None:
+    install("SQLAlchemy", "sqlalchemy/__init__.py", "sqlalchemy/cyextension/util.abi3.so")
+    write({"app.py": "import sqlalchemy"})
+    write({f"{SITE_PACKAGES}/SQLAlchemy-2.0.dist-info/entry_points.txt": "[a]"})
+    about = {f"sqlalchemy-2.0.dist-info/{name}" for name in ("METADATA", "entry_points.txt")}
+    assert paths(pack("."), "packages/") == {"sqlalchemy/__init__.py", *about}
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])

@@ -43,7 +43,8 @@ class LocalApp:
         if done.status != Status.OK:
             last = done.log.decode(errors="replace").strip().rpartition("\n")[2]
             # Python's own advice for a missing module is about a flag of the runtime.
-            last = re.sub(r"\. Site initialization .*", "; if it is a package, install it", last)
+            advice = "" if "is a compiled package" in last else "; if it is a package, install it"
+            last = re.sub(r"\. Site initialization .*", advice, last)
             raise CannotHost(f"the application does not start: {last or done.status.name.lower()}")
 
     async def visit(self, request: HttpRequest) -> HttpResponse:

@@ -9,12 +9,14 @@ import sys
 import sysconfig
 import warnings
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from importlib import metadata
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
 from packaging.requirements import Requirement
+from packaging.version import InvalidVersion, Version
 
 from noria.hosting.adapter.stand_ins import STUBS
 from noria.hosting.client.declared import declared
@@ -22,11 +24,11 @@ from noria.hosting.version import CannotHost
 from noria.work.capture.packages import package_files
 from noria.work.distributions import applies, declared_by, normalised, parse_all, required
 
-LIBRARY: Final = ("socketserver", "wsgiref")
+LIBRARY: Final = ("dbm", "socketserver", "wsgiref")
 """The parts of Python's library that frameworks need and the runtime lacks."""
 COMPANIONS: Final = {"starlette": ("itsdangerous", "jinja2", "python_multipart"), "flask": ("asgiref",)}
 """Optional requirements, which an application uses without importing them."""
-WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "wrapt")
+WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "sqlalchemy", "wrapt")
 """These work without their compiled modules, which have no Python file of the same name."""
 COMPILED: Final = (".so", ".pyd", ".dylib")
 SOURCES: Final = (".c", ".h", ".po", ".pxd", ".pyx")
@@ -71,7 +73,7 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
     CannotHost
         If the application imports a compiled package.
     """
-    environments = [*sorted(file.parent for file in folder.glob("*/pyvenv.cfg"))]
+    environments = [*sorted(file.parent.absolute() for file in folder.glob("*/pyvenv.cfg"))]
     environments += map(Path, filter(None, map(os.environ.get, ("VIRTUAL_ENV", "CONDA_PREFIX"))))
     path = [str(site) for each in environments for site in each.glob("lib/python3*/site-packages")] + sys.path
     installed = {normalised(each.name or ""): each for each in reversed([*metadata.distributions(path=path)])}
@@ -115,7 +117,10 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
             return []
         text = f"Metadata-Version: 2.1\nName: {each.name}\nVersion: {each.version}\n"
         files.update(_read(found))
-        files[f"{name.replace('-', '_')}-{each.version}.dist-info/METADATA"] = text.encode()
+        about = f"{name.replace('-', '_')}-{each.version}.dist-info"
+        files[f"{about}/METADATA"] = text.encode()
+        if entry_points := each.read_text("entry_points.txt"):
+            files[f"{about}/entry_points.txt"] = entry_points.encode()
         sent.add(f"{each.name} {each.version}")
         return parse_all(COMPANIONS.get(name, ())) + declared_by(each)
 
@@ -124,11 +129,27 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
         "packages": sent,
         "left out, because they are compiled": left_out,
         "not installed": missing,
+        "warning: the installed versions are sent, and differ from the declared ones": _unmet(
+            listed.requirements, {name: installed[name] for name in installed.keys() - provided}
+        ),
         "lines that name no package and no readable file": set(listed.unread),
     }
     return files, [
         f"{label}: {', '.join(sorted(names, key=str.lower))}" for label, names in lines.items() if names
     ]
+
+
+def _unmet(listed: list[Requirement], installed: Mapping[str, metadata.Distribution]) -> set[str]:
+    """Describe the requirements whose installed versions are not the declared ones."""
+    unmet = set()
+    for requirement in listed:
+        each = installed.get(normalised(requirement.name))
+        if each is None or not applies(requirement, (), [{}]):
+            continue
+        with suppress(InvalidVersion):
+            if not requirement.specifier.contains(Version(each.version), prereleases=True):
+                unmet.add(f"{each.name} {each.version} (not {requirement.specifier})")
+    return unmet
 
 
 def _top_levels(distribution: metadata.Distribution) -> set[str]:
