@@ -62,6 +62,15 @@ def watch(executor: Executor, first: Future[Any]) -> None:
         time.sleep(0.02)
 
 
+def places(executor: Executor) -> list[dict[str, Any]]:
+    return list(msgspec.to_builtins(executor.stats().places))
+
+
+def is_banned(place: dict[str, Any]) -> bool:
+    """A reorganisation may draw a banned miner again. Its new assignment is closed at once."""
+    return place["state"] == "banned" or "banned earlier" in place["reason"]
+
+
 def hurry_guard(seconds: float) -> None:
     """Shorten the pauses of this program's guard, which is a process of its own."""
     start, _, call = guard._START.rpartition("; ")
@@ -89,6 +98,10 @@ def main(task: dict[str, Any]) -> None:
             elif wanted and future.result() != wanted[futures[future]]:
                 wrong += 1
             say(done=done)
+        # A miner that starts late can miss all these units.
+        while task.get("until_ban") and not any(map(is_banned, places(executor))):
+            wrong += list(executor.map(spin, wanted, [rounds] * units, chunksize=1)) != [*wanted.values()]
+            say(places=places(executor))
         say(end=True, wrong=wrong, failed=failed)
         if task.get("holds"):
             # Keep the job open until the test sends a line.

@@ -26,6 +26,7 @@ from noria.node.devnet.processes import kill_node, signal_node, start_nodes
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.client.runtime import python_runtime
+from tests.market.client_process import is_banned
 from tests.market.hostile import HEAVY, HostileAssignment, Requester, requester, transport_of
 from tests.market.money import Money
 from tests.market.processes import Market, market_of
@@ -184,14 +185,15 @@ def test_a_dishonest_miner(market: Market) -> None:
     market.answers(node, 3)
     user = market.user()
     settings = {"budget": "1 NOR", "miners": 4, "replicas": 2, "sample": 0.2}
-    program = user.start(market.network.nodes[0], units=60, rounds=ROUNDS // 3, settings=settings)
+    first = market.network.nodes[0]
+    program = user.start(first, units=60, rounds=ROUNDS // 3, settings=settings, until_ban=True)
     program.has_job()
     report = program.finish()
-    assert (report["wrong"], report["failed"], report["view"]["done"]) == (0, 0, 60)
+    assert (report["wrong"], report["failed"]) == (0, 0)
+    assert report["view"]["done"] == report["view"]["units"] >= 60
     [cheater] = [assignment for assignment in report["view"]["places"] if assignment["miner"] == node.address]
-    assert cheater["state"] == "banned"
+    assert list(filter(is_banned, report["view"]["places"])) == [cheater]
     assert cheater["done"] == 0
-    assert [assignment["state"] for assignment in report["view"]["places"]].count("banned") == 1
     job = market.job_of(user)
     money = market.wait_money("the job is closing", lambda money: money.states[job] >= JobState.CLOSING)
     # Without approval, it can charge only the outstanding voucher.
