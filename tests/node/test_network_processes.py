@@ -199,6 +199,8 @@ def test_the_command_line_makes_and_ends_a_network(tmp_path: Path) -> None:
         assert noria("network", "kill-node", "2", "--dir", folder).returncode == 0
         after = json.loads(noria("network", "status", "--json", "--dir", folder).stdout)["nodes"]
         assert [row["running"] for row in after] == [True, False]
+        assert after[0]["disk"]["used_bytes"] > 0
+        assert after[1]["disk"] is None
         assert "node-1.log" in noria("network", "logs", "1", "--dir", folder).stdout
     finally:
         down = noria("network", "down", "--dir", folder)

@@ -122,6 +122,7 @@ def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_pa
     founder, laptop = computer("founder"), computer("laptop")
     founder.found_alone()
     assert "Your wallet contains 100 NOR." in laptop.output("use", founder.output("invite").split()[-1])
+    assert "Disk: the chain uses " in founder.output("status")
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
     job = noria("job", "run", script, "--replicas", "1", environment=laptop.environment)
     assert (job.returncode, "7777" in job.stdout) == (0, True), job

@@ -18,6 +18,7 @@ from noria.cli.mining.log import last_lines
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.network import members
+from noria.cli.network.disk import disk_line, disk_use
 from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
 from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
@@ -211,7 +212,7 @@ def up(
 
 @app.command("status", epilog=examples("noria network status", "noria network status --json"))
 def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
-    """Show each node's head, finality and peer count."""
+    """Show each node's head, finality and peer count, and the disk in use."""
     folder, member = find_folder(given)
     if member is not None:
         from noria.cli.network.group import operating
@@ -225,10 +226,14 @@ def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
         return
     network = _load(local_folder(given))
     rows = [node_status(network, node) for node in network.nodes]
+    for row in rows:
+        row["disk"] = None if row["problem"] else disk_use(row["rpc"])
     if json_output:
         print(json.dumps({"nodes": rows}, indent=2))
         return
     print_nodes(rows)
+    if disks := [row["disk"] for row in rows if row["disk"]]:
+        print(disk_line(disks))
     report_forks(network, [row["head_slot"] for row in rows if row["head_slot"] is not None])
 
 

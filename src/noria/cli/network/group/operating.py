@@ -13,6 +13,7 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members
 from noria.cli.mining.folder import NODE, MineFolder
 from noria.cli.mining.report import enclave_line
+from noria.cli.network.disk import disk_line, disk_use
 from noria.cli.network.group import process, service
 from noria.cli.network.group.folder import Member, command_for, has_chain, load_state, running_pid
 from noria.cli.network.group.leaving import StillVoting, confirm_loss, leave_voting_set
@@ -46,6 +47,7 @@ def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
     else:
         try:
             found |= _ask(member.url)
+            found["disk"] = disk_use(member.url)
         except CommandError as error:
             found["problems"] = [str(error)]
         if state.event != "registered":
@@ -166,6 +168,8 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
             own = f" This machine runs {'it' if found['native'] else 'none'}." if found["running"] else ""
             wallet = " and your wallet" if members["wallet"] else ", but not your wallet"
             say(f"Members for native code: {count_of(len(members['miners']), 'miner')}{wallet}.{own}")
+        if disk := found.get("disk"):
+            say(disk_line([disk]))
         if oracle := found["oracle"]:
             say(one_line(f"Oracle: {oracle['reason']}."))
     else:
