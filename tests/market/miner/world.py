@@ -67,6 +67,7 @@ STRANGER = PrivateKey(keccak256(b"stranger"))
 WEIGHT = WeightRules(fuel_limit_max=10**8, input_bytes_max=256 << 10)
 PROTOCOL = "/noria/work/1"
 FUEL = 10**7
+GROUP_COMMIT_SECONDS = 64
 T = TypeVar("T")
 
 
@@ -92,6 +93,8 @@ class Miner:
     domain: Domain = DOMAIN
     market: MarketChain | None = None
     start_native: Callable[[Miner], AbstractAsyncContextManager[NativeHost]] | None = None
+    commit_seconds: int | None = None
+    """By default a group's interval on the real contracts, and none on a `FakeChain`."""
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
@@ -112,6 +115,7 @@ class Miner:
         self.transport = self.network.connect("miner")
         self._stack = AsyncExitStack()
         native = self.start_native and await self._stack.enter_async_context(self.start_native(self))
+        usual_seconds = GROUP_COMMIT_SECONDS if self.market else 0
         context = MinerContext(
             access=self.chain,
             chain=self.market or self.chain,
@@ -124,6 +128,7 @@ class Miner:
             domain=self.domain,
             rules=RULES,
             pinned=frozenset(self.programs),
+            commit_seconds=usual_seconds if self.commit_seconds is None else self.commit_seconds,
             clock=lambda: self.chain.times[-1],
             enclave=self.enclave,
             pause=Pause(self.folder) if self.can_pause else None,

@@ -35,6 +35,10 @@ ASSIGNMENTS_MAX: Final = 256
 """Most assignments that are active at once."""
 PAUSE_SECONDS: Final = 0.1
 """Minimum time between two settlement steps of one assignment."""
+STOP_APPROVAL_SECONDS: Final = 1.0
+STOP_COMMIT_SECONDS: Final = 3.0
+"""Before it stops, a miner waits this long for the approvals of its last batches, and for their block."""
+SHUTTING_DOWN: Final = "this miner is shutting down"
 
 _log = structlog.get_logger(__name__)
 
@@ -70,6 +74,7 @@ class AssignmentTable:
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}
         self._next_id = 1
+        self._is_stopping = False
         self._tasks = BackgroundTasks("market assignments")
 
     def __iter__(self) -> Iterator[ActiveAssignment]:
@@ -110,11 +115,31 @@ class AssignmentTable:
         for record in reversed(waiting):
             await self.resume(record)
 
+    async def commit_before_stop(self) -> None:
+        """Release no further result, and commit the others: their jobs may close while the miner is away."""
+        for active in self:
+            self._end_streams(active.assignment, SHUTTING_DOWN)
+            self.release(active.assignment)
+            active.settler.interval.skip()
+        self._is_stopping = True
+        await self._until_committed(STOP_APPROVAL_SECONDS)
+        for active in self:
+            active.settler.is_stopping = True
+        await self._until_committed(STOP_COMMIT_SECONDS)
+
+    async def _until_committed(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while waiting := [active for active in self if active.settler.has_uncommitted_pay]:
+                    for active in waiting:
+                        active.wake.set()
+                    await asyncio.sleep(PAUSE_SECONDS)
+
     async def stop(self) -> None:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         await self.scheduler.close()
         for active in self:
-            self._end_streams(active.assignment, "this miner is shutting down")
+            self._end_streams(active.assignment, SHUTTING_DOWN)
             self.release(active.assignment)
             for unit in active.assignment.units.values():
                 self.scheduler.stop(unit)
@@ -131,6 +156,8 @@ class AssignmentTable:
         active = await self._activate(record, job, on_chain)
         active.assignment.is_canonical = agreement_hash(job, on_chain) == record.agreement_hash
         await self._load_results(active)
+        # The job may close before the miner has caught up with the chain.
+        active.settler.interval.skip()
         active.wake.set()
 
     async def _load_results(self, active: ActiveAssignment) -> None:
@@ -288,7 +315,7 @@ class AssignmentTable:
         elif assignment.stale_outputs:
             stale_outputs, assignment.stale_outputs = assignment.stale_outputs, []
             self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, stale_outputs))
-        if self.problem or not (records := assignment.release()):
+        if self.problem or self._is_stopping or not (records := assignment.release()):
             return None
         assignment_id = assignment.record.id
         statements = [journal_records.insert_receipt(assignment_id, record) for record in records]

@@ -39,6 +39,8 @@ class MinerContext:
         The miner's keys, the chain's EIP-712 domain and its market parameters.
     pinned
         Programs that the chain specification pins.
+    commit_seconds
+        The least time between two commits of a running job.
     clock
         Returns the time in Unix seconds.
     enclave
@@ -62,6 +64,7 @@ class MinerContext:
     domain: Domain
     rules: MarketRules
     pinned: frozenset[ProgramId]
+    commit_seconds: float = 0
     clock: Callable[[], float] = time.time
     enclave: Enclave | None = None
     models: ModelOffers | None = None

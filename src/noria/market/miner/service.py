@@ -83,6 +83,10 @@ class MinerService:
         self._tasks.spawn(self._follow(head.number))
         self._transport.serve(self._protocol, self.answer)
 
+    async def commit_before_stop(self) -> None:
+        """Commit all released results, within a few seconds. Call `stop` next."""
+        await self._assignments.commit_before_stop()
+
     async def stop(self) -> None:
         """Stop all work. Journal writes complete; requesters must order unreleased units again."""
         self._handler.stop()

@@ -26,6 +26,7 @@ from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.journal import open_journal
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
+from noria.market.miner.payment.batching import interval_seconds
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.miner.service import MinerService
 from noria.market.miner.units import ReceiptSigner
@@ -145,6 +146,7 @@ async def start_market(
         domain=Domain(node.spec.chain_id, rules.genesis_root),
         rules=market_rules,
         pinned=frozenset(ProgramId(program) for program in node.spec.programs),
+        commit_seconds=interval_seconds(rules.parameters.epoch_slots * rules.parameters.slot_seconds),
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
         pause=Pause(folder.path),
@@ -158,6 +160,7 @@ async def start_market(
     )
     await service.start()
     stack.push_async_callback(service.stop)
+    stack.push_async_callback(service.commit_before_stop)
     refunds = RefundDuty(access, sender, market_rules)
     node.spawn_signer("market-duties", follow_blocks(chain, journal, key.address), refunds.run())
     return service

@@ -1,12 +1,14 @@
 """Pure rules for when to offer a batch and when to commit it.
 
-A commit costs the same gas for any batch size. Receipts therefore accumulate until they are worth many times
-that gas, and a longer batch replaces one that was offered too early. When a job closes, the miner commits the
-remainder as soon as it covers its gas. The miner never sends a transaction that costs more than it earns.
+A commit costs the same gas and adds the same lasting state for any batch size. Receipts therefore accumulate
+until an interval has passed and they are worth many times that gas, and a longer batch replaces one that was
+offered too early. When a job closes, the miner commits the remainder as soon as it covers its gas. The miner
+never sends a transaction that costs more than it earns.
 """
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -29,6 +31,8 @@ INCOME_TO_GAS_RATIO: Final = 20
 """A running job's batch must be worth this multiple of its gas cost, so gas takes at most 5 %."""
 APPROVAL_WAIT_BLOCKS: Final = 4
 """Blocks to wait for an approval before committing without it."""
+INTERVAL_EPOCHS: Final = 2
+INTERVAL_SECONDS_MAX: Final = 600
 
 
 class BatchAction(Enum):
@@ -66,7 +70,9 @@ class BatchingState:
     flush
         Whether the requester has signalled that it has no more units for now.
     closing
-        Whether the job is over.
+        Whether the job is over, or the miner is about to stop.
+    is_due
+        Whether the `CommitInterval` allows a commit while the job runs.
     """
 
     offered: int
@@ -81,18 +87,54 @@ class BatchingState:
     credits: bool
     flush: bool
     closing: bool
+    is_due: bool = True
+
+
+def interval_seconds(epoch_seconds: int) -> int:
+    """Return the time between two commits of a running job."""
+    return min(INTERVAL_EPOCHS * epoch_seconds, INTERVAL_SECONDS_MAX)
+
+
+class CommitInterval:
+    """Spaces the commits of one assignment by `seconds`, starting at the time `now`.
+
+    Requesters flush just before they close a job. The commit then goes out beside the ``close``, so it does
+    not depend on how soon this miner's node sees that block. One flush in each interval has this effect.
+    """
+
+    def __init__(self, seconds: float, now: float) -> None:
+        self._seconds = seconds
+        self._last_commit = now
+        self._last_flush = -math.inf
+
+    def is_due(self, now: float, *, flush: bool) -> bool:
+        """Return whether a commit may be sent."""
+        since = self._last_flush if flush else self._last_commit
+        # A clock that was set back must not delay the payment.
+        return abs(now - since) >= self._seconds
+
+    def skip(self) -> None:
+        """Allow the next commit at once."""
+        self._last_commit = -math.inf
+        self._last_flush = -math.inf
+
+    def on_commit(self, now: float, *, ends_flush: bool) -> None:
+        """Start a new interval. `ends_flush` says that the commit holds all receipts of a flush."""
+        self._last_commit = now
+        if ends_flush:
+            self._last_flush = now
 
 
 def next_action(state: BatchingState) -> BatchAction:
     """Decide whether to wait, offer a batch or commit the offered batch."""
     if not state.offered:
-        is_due = (
+        is_wanted = (
             state.flush
             or state.closing
             or state.ready >= BATCH_RECEIPTS_MAX
             or _is_worth(state, state.ready_wei)
         )
-        return BatchAction.OFFER if state.ready and is_due else BatchAction.WAIT
+        return BatchAction.OFFER if state.ready and is_wanted else BatchAction.WAIT
     commit = (
         BatchAction.COMMIT
         if covers(state.offered_wei, _gas_to_pay(state, state.approved), state.gas_price_wei)
@@ -143,4 +185,4 @@ def _gas_to_pay(state: BatchingState, approved: bool) -> int:
 
 def _is_worth(state: BatchingState, wei: int) -> bool:
     gas = _gas_to_pay(state, state.approved) + (credit_gas(1) if state.credits and not state.has_wages else 0)
-    return wei >= INCOME_TO_GAS_RATIO * gas * state.gas_price_wei
+    return state.is_due and wei >= INCOME_TO_GAS_RATIO * gas * state.gas_price_wei

@@ -29,6 +29,7 @@ from noria.market.miner.payment.batch_archive import NotArchived
 from noria.market.miner.payment.batching import (
     BatchAction,
     BatchingState,
+    CommitInterval,
     covers,
     credit_gas,
     next_action,
@@ -63,6 +64,10 @@ class Settler:
     ----------
     finished
         Whether the assignment has ended permanently.
+    interval
+        When the running job's next commit is due.
+    is_stopping
+        Whether the miner is about to stop, so that it waits for no approval.
     """
 
     def __init__(
@@ -75,6 +80,9 @@ class Settler:
         self.assignment, self.finished = assignment, False
         self._journal, self._archive, self._access = context.journal, context.archive, context.access
         self._chain, self._domain, self._rules = context.chain, context.domain, context.rules
+        self._clock = context.clock
+        self.interval = CommitInterval(context.commit_seconds, context.clock())
+        self.is_stopping = False
         self._on_refresh = on_refresh
         self._batches = list(batches)
         self._approvals: dict[Hash32, bytes] = {b.root: b.approval for b in batches if b.approval}
@@ -92,6 +100,13 @@ class Settler:
     def has_pending_batches(self) -> bool:
         """Whether a batch may have been committed but is not finally settled."""
         return any(batch.fixed for batch in self._batches)
+
+    @property
+    def has_uncommitted_pay(self) -> bool:
+        """Whether released results have a price that the chain lacks and can still take."""
+        assignment = self.assignment
+        is_open = assignment.is_canonical and self._ended_block is None
+        return is_open and assignment.record.earned > assignment.on_chain.committed
 
     # ------------------------------------------------------------ approvals
 
@@ -215,6 +230,7 @@ class Settler:
             self._offered_block = head
         # A batch of free native receipts is never committed, so paid ones join it at once.
         is_outgrown = offered is not None and not offered.fixed and not offered_fuel and ready_fuel > 0
+        is_last = assignment.closing or self.is_stopping
         step = next_action(
             BatchingState(
                 offered=offered.count if offered and not is_outgrown else 0,
@@ -228,12 +244,13 @@ class Settler:
                 has_wages=assignment.has_wages,
                 credits=assignment.job.earns_credit,
                 flush=assignment.flush,
-                closing=assignment.closing,
+                closing=is_last,
+                is_due=self.interval.is_due(self._clock(), flush=assignment.flush),
             )
         )
         if step is BatchAction.OFFER:
             await self._offer(offered, first, ready, head)
-            return assignment.closing
+            return is_last
         self._update_offers()
         return (
             step is BatchAction.COMMIT and offered is not None and await self._commit(offered, offered_fuel)
@@ -322,6 +339,8 @@ class Settler:
                 record.root, record.first_index, record.count, record.fuel, record.weight, b"", True
             )
             self._batches[self._batches.index(record)] = record = fixed
+            ends_flush = assignment.flush and record.end == assignment.record.next_index
+            self.interval.on_commit(self._clock(), ends_flush=ends_flush)
         if assignment.has_wages and voucher is not None:
             result = await self._chain.settle(batch.commitment, voucher, approval)
         else:
