@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
 
+from noria.execution.spec.upgrades import has_strangers
 from noria.hosting import messages as wire
 from noria.hosting.heads import Certificate
 from noria.hosting.host.events import Timing
@@ -52,7 +53,15 @@ class Cluster:
         key, links = self.chain.miners[miner], self.links(self.peer(miner))
         final, sender = FinalAccess(self.chain.access._chain, None), self.chain.sender(key)
         self.hosts[miner] = host = Host(
-            self.folder / miner.hex(), key, links, final, sender, self.runner, timing=self.timing, limit=limit
+            self.folder / miner.hex(),
+            key,
+            links,
+            final,
+            sender,
+            self.runner,
+            timing=self.timing,
+            limit=limit,
+            has_strangers=lambda timestamp: has_strangers(self.chain.spec, timestamp),
         )
         links.transport.serve(self.protocol.name, host.answer)
         self._running[miner] = asyncio.create_task(host.run()), links

@@ -11,7 +11,7 @@ import msgspec
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.checks import SpecError
-from noria.execution.spec.forks import CHILDREN, ENCLAVES, FORKS, ORACLE, Schedule
+from noria.execution.spec.forks import CHILDREN, ENCLAVES, FORKS, ORACLE, REPAIRS, Schedule
 from noria.execution.spec.hub_parameters import GROUP_HUB, LOCAL_HUB, MAIN_HUB
 from noria.execution.spec.oracle_parameters import GROUP_ORACLE, LOCAL_ORACLE, MAIN_ORACLE
 from noria.primitives.hashes import blake3
@@ -42,6 +42,14 @@ class Upgrade:
         *others, last = self.names
         names = f"forks {', '.join(others)} and {last}" if others else f"fork {last}"
         return f"the {names} at {format_time(self.seconds)}"
+
+
+def has_strangers(spec: ChainSpec, timestamp: int) -> bool:
+    """Return whether hosts distrust each other in a block with this time.
+
+    They do from the fork ``repairs`` on, except in a group and on a local or development network.
+    """
+    return spec.extra_data not in _SETTINGS and spec.is_active(REPAIRS, timestamp)
 
 
 def upgrades_of(spec: ChainSpec) -> tuple[Upgrade, ...]:

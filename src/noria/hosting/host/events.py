@@ -87,12 +87,16 @@ class Note(Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class Seats:
-    """The contract's state in one block. `hosts` omits an empty seat. `has_paid` means rent of this lease."""
+    """The contract's state in one block. `hosts` omits an empty seat. `has_paid` means rent of this lease.
+
+    An application `is_wary` if its hosts are strangers, so that it pays for safety with longer pauses.
+    """
 
     term: Term
     hosts: tuple[Address, ...]
     draws: int = 0
     has_paid: bool = False
+    is_wary: bool = False
 
 
 # ---------------------------------------------------------------- events

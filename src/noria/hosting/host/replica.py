@@ -138,10 +138,14 @@ class Replica:
         """The updates whose versions this host keeps, newest first."""
         return self._versions
 
-    def follow(self, app: App, final: App | None, *, is_seated: bool) -> None:
-        """Take the application's state in the newest block and in the final one."""
+    def follow(self, app: App, final: App | None, *, is_seated: bool, has_strangers: bool = False) -> None:
+        """Take the application's state in the newest block and in the final one.
+
+        It is wary if the chain `has_strangers` and the owner has named no miners.
+        """
         self.app, self.is_seated = app, is_seated
-        self.put(events.View(_seats(app), _seats(final) if final and any(final.lease) else None))
+        final_seats = _seats(final, has_strangers) if final and any(final.lease) else None
+        self.put(events.View(_seats(app, has_strangers), final_seats))
 
     def put(self, event: events.Event) -> None:
         """Pass an event to the rules. It is lost if too many wait for the disk."""
@@ -380,8 +384,8 @@ def _uptime() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
-def _seats(app: App) -> Seats:
-    return Seats(app.term, app.hosts, app.draws, app.has_paid)
+def _seats(app: App, has_strangers: bool) -> Seats:
+    return Seats(app.term, app.hosts, app.draws, app.has_paid, is_wary=has_strangers and not app.allowed)
 
 
 def _failure(status: Outcome) -> bytes:

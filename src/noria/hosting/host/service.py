@@ -42,7 +42,8 @@ class Host:
     """Hosts up to `limit` applications in `folder`. With 0, it only keeps the old stores for their owners.
 
     `final` reads the last final block. `readers` must be fewer than the runner's workers, so that writes
-    never wait for reads. `is_behind` tells whether peers have a much newer head.
+    never wait for reads. `is_behind` tells whether peers have a much newer head. `has_strangers` tells
+    whether the rules against lying hosts apply at a block's time.
     """
 
     def __init__(
@@ -58,9 +59,11 @@ class Host:
         limit: int,
         readers: int = 1,
         is_behind: Callable[[], bool] = lambda: False,
+        has_strangers: Callable[[int], bool] = lambda _: False,
     ) -> None:
         self._folder, self._me, self._access, self._final = folder, key.address, links.access, final
         self._sender, self._is_behind = sender, is_behind
+        self._has_strangers = has_strangers
         self.limit, self.problem = limit, ""
         self.replicas: dict[Hash32, Replica] = {}
         caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
@@ -127,7 +130,8 @@ class Host:
         # To a node that replays old blocks, an earlier lease would look like a reset.
         is_current = head.timestamp > time.time() - CURRENT_SECONDS
         is_known = is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
-        replica.follow(app, final, is_seated=is_seated and is_known and self._me in app.hosts)
+        is_seated = is_seated and is_known and self._me in app.hosts
+        replica.follow(app, final, is_seated=is_seated, has_strangers=self._has_strangers(head.timestamp))
         if replica.is_seated:
             level = app.bucket(self._me, max(head.timestamp, int(time.time())))
             replica.meter.follow(app.use // 3 // app.price, level // app.price, tenure.fuel, loop_time())

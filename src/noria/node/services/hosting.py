@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from noria._core import NoriaError
 from noria.bindings.sending import TransactionSender
+from noria.execution.spec.upgrades import has_strangers
 from noria.hosting.host.events import Timing
 from noria.hosting.host.service import Host
 from noria.hosting.protocol import app_protocol
@@ -41,6 +42,7 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
         limit=config.hosting_apps if config.hosting else 0,
         readers=readers,
         is_behind=lambda: node.sync.is_far_behind,
+        has_strangers=lambda timestamp: has_strangers(node.spec, timestamp),
     )
 
     async def run() -> None:
