@@ -16,6 +16,7 @@ from noria.cli.mining.folder import KEY, PASSWORD, MineFolder
 from noria.cli.shared import node_access, paid_chain
 from noria.cli.shared.errors import CommandError
 from noria.client.providers.local_network import FILE, HERE
+from noria.client.wallet import open_wallet
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
 from noria.execution.accounts import dev_accounts
@@ -136,6 +137,7 @@ def test_the_chain_is_named_before_any_payment(
     command: tuple[str, str], dev: DevProcess, files: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(files)
+    open_wallet()
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)
     # A job would refuse this chain, which has no miners, before it pays.
     monkeypatch.setattr("noria.client.job.setup.DEV_CHAIN_ID", None)

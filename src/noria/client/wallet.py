@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -91,7 +91,9 @@ def wallet_address() -> Address | None:
     return Address(min(stored, key=lambda account: account.path.name).address) if stored else None
 
 
-def open_wallet(folder: Path | None = None, *, create: bool = True) -> Wallet:
+def open_wallet(
+    folder: Path | None = None, *, create: bool = True, report: Callable[[str], None] = lambda _: None
+) -> Wallet:
     """Open the user's wallet.
 
     Parameters
@@ -100,6 +102,8 @@ def open_wallet(folder: Path | None = None, *, create: bool = True) -> Wallet:
         Defaults to `wallet_folder`. If it holds several accounts, the oldest is used.
     create
         Whether to create a missing wallet.
+    report
+        Gets a line if the wallet is new. A mistyped folder would otherwise pass for an empty account.
 
     Raises
     ------
@@ -113,8 +117,13 @@ def open_wallet(folder: Path | None = None, *, create: bool = True) -> Wallet:
             private_key = Keystore(folder).unlock(stored[0].address, _password(folder, make=False))
             return Wallet(PrivateKey(private_key), stored[0].path)
         if not create:
-            raise WalletError(f"there is no wallet in {folder}: make one with `noria wallet new`")
-        return new_wallet(folder)
+            raise WalletError(
+                f"there is no wallet in {folder}: set {WALLET_VARIABLE} to the folder of yours, or make one "
+                "with `noria wallet new`"
+            )
+        made = new_wallet(folder)
+        report(f"created a new wallet in {folder}")
+        return made
     except AccountError as error:
         raise WalletError(f"the wallet in {folder} cannot be opened: {error}") from None
 

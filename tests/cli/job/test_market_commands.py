@@ -132,6 +132,7 @@ def test_programs_are_published_and_listed(run: Run, tmp_path: Path, monkeypatch
     assert_one_line_error(run("program", "publish", text), 1, "refused by every miner")
     assert_one_line_error(run("program", "publish", module, "--note", "x" * 1025), 2, "1025 bytes")
     monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "stranger"))
+    run("wallet", "new")
     assert_one_line_error(run("program", "publish", module), 1, "published by", "already")
 
 

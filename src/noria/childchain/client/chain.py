@@ -57,7 +57,8 @@ class ChildChain:
     """
 
     def __init__(self, locate: _Locate, parent: str | None, wallet: Wallet | None, progress: Report | None):
-        key, report = (wallet or open_wallet()).key, progress or (lambda _: None)
+        report = progress or (lambda _: None)
+        key = (wallet or open_wallet(report=lambda line: report(Step(line)))).key
 
         async def opened() -> Session:
             resources = self._thread.resources

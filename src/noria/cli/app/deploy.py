@@ -127,7 +127,8 @@ def deploy(
     The hosts can read all its files and data. An update keeps the state, and a repeated command pays nothing
     twice.
     """
-    packed, key = pack(target, env_file, entry), keys.key()
+    packed = pack(target, env_file, entry)
+    key = keys.key(create=terms.budget is not None)  # Without a budget, it can only update.
     for line in packed.lines:
         note(line)
 

@@ -98,7 +98,7 @@ def status(name: NameArgument, node: NodeOption = None, json_output: JsonOption 
 @with_groups
 def list_apps(*, node: NodeOption = None, keys: KeyOptions, json_output: JsonOption = False) -> None:
     """List your applications and their money."""
-    owner = keys.key().address
+    owner = keys.key(create=True).address
 
     async def run() -> list[App]:
         async with connected(node) as access:

@@ -50,7 +50,7 @@ def start(
     """
     from noria.cli.child import node_process, node_roles
 
-    key = keys.key()
+    key = keys.key(create=not child.isdecimal())  # A number names a child that has its operator.
     command = node_roles.start(child, parent, key, data_dir, terms, serving, rate=rate, is_new=new)
     node_process.run(command, log_level, owner_pid)
 
@@ -112,7 +112,7 @@ def take(
     """
     from noria.cli.child import node_process, node_roles
 
-    key = keys.key()
+    key = keys.key(create=True)
     node_process.run(node_roles.take(child, parent, key, data_dir, terms, serving), log_level)
 
 

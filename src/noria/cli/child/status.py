@@ -21,7 +21,7 @@ from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
-from noria.cli.shared.output import show
+from noria.cli.shared.output import note, show
 from noria.client.wallet import open_wallet
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
@@ -57,7 +57,7 @@ def status(
     if child is None:
         asyncio.run(_list(parent, json_output))
         return
-    address = open_wallet().address if account is None else address_option(account, "--account")
+    address = open_wallet(report=note).address if account is None else address_option(account, "--account")
     found = asyncio.run(read_child_status(parent, child, address))
     fields = asdict(found)
     for name in ("bond", "locked", "deposit_room", "price", "balance", "arriving"):

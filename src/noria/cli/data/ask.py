@@ -125,7 +125,7 @@ def requests(
 
     It shows what this account has asked from this machine, and needs neither .dataset files nor scripts.
     """
-    key = keys.key()
+    key = keys.key(create=not refund)
 
     async def run() -> None:
         async with connected(node, pays=refund) as access:

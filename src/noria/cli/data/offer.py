@@ -131,12 +131,13 @@ def price(
     """Show or change the price of an answer."""
     folder = open_folder(name, options)
     new = None if amount is None else amount_option(amount, "AMOUNT")
+    key = None if new is None else owner_key(folder, keys)
 
     async def run() -> None:
         async with connected(options.node, pays=new is not None) as access:
             entry = await published(access, folder, options)
-            if new is not None:
-                call, key = set_price_call(folder.set, new), owner_key(folder, keys)
+            if new is not None and key is not None:
+                call = set_price_call(folder.set, new)
                 entry = await _bring_about(access, key, folder, call, lambda now: now.price == new)
             with closing(folder.database()) as database:
                 fuel = max((each.fuel for each in database.approvals()), default=1)

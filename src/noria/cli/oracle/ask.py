@@ -72,7 +72,7 @@ def ask(
             value = str(int.from_bytes(answer.answer, signed=True))
             show(json_output, shown, id=answer.id, value=value, decimals=source.decimals)
 
-    run_as(keys.key(), node, request)
+    run_as(keys.key(create=True), node, request)
 
 
 def _find_source(reference: str, fields: ComputationOptions, node: str | None) -> SourceDocument:

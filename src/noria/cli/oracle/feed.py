@@ -99,7 +99,7 @@ def feed(
     else:
         raise BadArgument(f"{subject} has {source.decimals} decimals: change them there, not with --decimals")
     terms = feed_terms(decimals, timing, spread, panel=panel)
-    key = keys.key()
+    key = keys.key(create=True)
     definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
     if source is not None:
         check_source(source, args, checks, trusted=not panel, expect=expect)

@@ -66,7 +66,7 @@ def publish(
         _check_without_example(source, force=checks.force)
     else:
         check_source(source, read_input(source, arg, whole), checks, expect=expect)
-    key = keys.key()
+    key = keys.key(create=True)
 
     async def store(access: RpcAccess) -> Budget | None:
         await OracleAccount(access, key, note).publish(source)
@@ -77,6 +77,7 @@ def publish(
             f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main "
             f"chain, {exact_amount(budget.child)} on a child; Portal returns what it does not use"
         )
+        note("it allows for twice today's price; the panel's fee doubles with every 32 open requests")
         if source.terms.fee > SOURCE_FEE_MAX:
             note(
                 f"couriers skip a source whose fee is above {exact_amount(SOURCE_FEE_MAX)}: on a child, "
@@ -95,7 +96,10 @@ def _check_without_example(source: SourceDocument, *, force: bool) -> None:
         heed([f"the source was not tried: {error}"], force=force)
         return
     if reading.error in (None, BAD_ARGUMENTS.encode()):
-        note(f"{source.title}: each request pays for {source.terms.fuel:,} fuel; measure it with an example")
+        note(
+            f"{source.title}: each request pays for {source.terms.fuel:,} fuel; to measure what it needs, "
+            "give an example with --arg NAME=VALUE or --input"
+        )
     elif source.computation.output is not None:
         raise CommandError(explain_error(source, reading))
     else:

@@ -82,7 +82,7 @@ def serve(
         raise BadArgument("a feed's title and terms cannot change: with --feed, leave them out")
     label = own_title(source, args, title) if feed is None else b""
     terms = feed_terms(source.decimals, timing)
-    key = keys.key()
+    key = keys.key(create=feed is None)
 
     async def prepare(account: OracleAccount) -> FeedDefinition:
         if feed is None:

@@ -28,7 +28,7 @@ async def publish_program(node: str | None, program: bytes, royalty: int, metada
     """Publish a program or change its royalty, and return the outcome as JSON values."""
     if len(metadata) > METADATA_BYTES_MAX:
         raise BadArgument(f"--note has {len(metadata)} bytes: shorten it to {METADATA_BYTES_MAX}")
-    wallet = open_wallet()
+    wallet = open_wallet(create=False)
     async with requester_access(node, pays=True) as access:
         existing = await read_program(access, program)
         if existing is not None and existing.pinned:

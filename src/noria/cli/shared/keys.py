@@ -10,6 +10,7 @@ import typer
 
 from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.node_access import address_option
+from noria.cli.shared.output import note
 from noria.cli.shared.secrets import (
     KeystoreOption,
     PasswordFileOption,
@@ -39,10 +40,13 @@ class KeyOptions:
     keystore: KeystoreOption = None
     password_file: PasswordFileOption = None
 
-    def key(self) -> PrivateKey:
-        """Return the key that the options select, by default the wallet's."""
+    def key(self, *, create: bool = False) -> PrivateKey:
+        """Return the key that the options select, by default the wallet's.
+
+        Only a command that can succeed with a new account, for example through a faucet, may `create` one.
+        """
         if self.sender is None and self.private_key_file is None:
-            return open_wallet().key
+            return open_wallet(create=create, report=note).key
         address = None if self.sender is None else address_option(self.sender, "--from")
         if (key := private_key_of(address, self.private_key_file, self.keystore, self.password_file)) is None:
             raise CommandError(

@@ -11,7 +11,7 @@ import typer
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, address_option, amount_option
-from noria.cli.shared.output import show
+from noria.cli.shared.output import note, show
 from noria.client.wallet import new_wallet, open_wallet
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -72,7 +72,7 @@ def balance(
     """
     from noria.cli.wallet.funds import read_balance, read_child_balance
 
-    holder = open_wallet().address if owner is None else address_option(owner, "ADDRESS")
+    holder = open_wallet(report=note).address if owner is None else address_option(owner, "ADDRESS")
     wei, jobs = asyncio.run(
         read_balance(node, holder) if child is None else read_child_balance(node, child, holder)
     )

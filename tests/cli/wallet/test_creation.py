@@ -1,0 +1,109 @@
+"""Only a command that can succeed with a new account creates a wallet."""
+
+import shlex
+
+import pytest
+
+from noria.cli.shared.errors import CommandError
+from tests.cli.command import assert_one_line_error, noria_here
+from tests.cli.test_paid_chain import PAYING, SIGNED, files  # noqa: F401
+from tests.cli.test_spellings import flags, tree
+
+pytestmark = pytest.mark.slow
+
+ARGUMENTS = PAYING | {
+    "app logs": "notes",
+    "app rollback": "notes",
+    "app backup": "notes new.tar",
+}
+NEEDING = {
+    *("send", "program publish", "oracle post", "oracle fund", "oracle claim", "oracle mirror"),
+    *("child deposit", "child withdraw", "child claim", "child leave", "child force", "child deliver"),
+    *("child follow", "child retire"),
+    *("data ask", "data publish", "data serve", "data price", "data close"),
+    *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close"),
+}
+"""They act for an account that has money or owns something."""
+BEGINNING = {
+    "child start": ("shop", "3"),
+    "child take": ("shop", None),
+    "deploy": ("public --name notes --budget 50NOR", "public --name notes"),
+    "oracle feed": (PAYING["oracle feed"], None),
+    "oracle serve": ("source.json", "source.json --feed T"),
+    "oracle ask": ("source.json", None),
+    "oracle publish": ("source.json", None),
+    "data requests": ("", "--refund"),
+    "app list": ("", None),
+    "child status": ("shop", None),
+    "wallet balance": ("", None),
+}
+"""Arguments with which a faucet pays or nothing is spent, and arguments that need an earlier account."""
+FIRST_USE = {
+    *("wallet new", "wallet address", "wallet faucet", "job run", "model serve", "serve-model"),
+    *("network up", "network use", "network create", "network join"),
+}
+"""They create the wallet, and a faucet or an invitation fills it. Their own tests begin without one."""
+FOR_A_STORED_JOB = {"job cancel", "job dispute"}
+"""They demand the job's owner."""
+WITHOUT_WALLET = {
+    *("job disputes", "job list", "job show", "job status", "job explain", "job logs", "job receipts"),
+    *("run", "example", "price", "web", "court show", "receipt verify", "program inspect", "program list"),
+    *("runtime list", "runtime install", "runtime export", "runtime import", "runtime verify"),
+    *("data try", "data approve", "data revoke", "data release", "data log", "data list"),
+    *("app run", "app status", "app get", "model import", "model install", "model list", "model remove"),
+    *("account new", "account list", "account import", "mine", "relay", "node", "doctor", "dev"),
+    *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
+    *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit"),
+    *("miner oracle status", "miner oracle leave", "miner oracle join"),
+    *("enclave check", "enclave build", "enclave list", "enclave verify"),
+    *("network status", "network down", "network logs", "network kill-node", "network partition"),
+    *("network forget", "network invite", "network serve", "network admit", "network expel"),
+    *("network upgrade", "chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
+    *("config show", "evm statetest", "child list", "child add"),
+    *("oracle list", "oracle request", "oracle verify", "oracle explain", "oracle new", "oracle try"),
+}
+"""They sign nothing, or with the key of a miner or a node."""
+
+
+async def give_up(node):
+    raise CommandError("no node answers")
+
+
+@pytest.fixture
+def run(files, no_node, tmp_path, capsys, monkeypatch):  # noqa: F811
+    (files / "public").mkdir(exist_ok=True)
+    (files / "public/index.html").write_text("Hello")
+    monkeypatch.chdir(files)
+    monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "farmer"))
+    monkeypatch.setattr("logging.basicConfig", lambda **_: None)
+    monkeypatch.setattr("noria.cli.child.node_process.run", lambda command, *_: command.close())
+    monkeypatch.setattr("noria.cli.oracle.serve._await_node", give_up)
+    for module in ("ask", "publish"):
+        monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", lambda *_, **__: None)
+    return lambda command, words: noria_here(capsys, *shlex.split(f"{command} {words}".replace(SIGNED, "")))
+
+
+def test_every_command_has_decided_whether_it_creates_a_wallet():
+    commands = {path: each for path, each in tree().items() if not hasattr(each, "commands")}
+    decided = [*NEEDING, *BEGINNING, *FIRST_USE, *FOR_A_STORED_JOB, *WITHOUT_WALLET]
+    assert sorted(commands) == sorted(decided)
+    signing = {path for path, each in commands.items() if "--private-key-file" in flags(each, hidden=False)}
+    assert {path for path in signing if not path.startswith("miner ")} <= {*NEEDING, *BEGINNING}
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [(command, ARGUMENTS[command]) for command in sorted(NEEDING)]
+    + [(command, later) for command, (_, later) in BEGINNING.items() if later]
+    + [("send", PAYING["send"] + " --child shop")],
+)
+def test_a_command_that_spends_or_withdraws_names_the_missing_wallet(run, command, words, tmp_path):
+    assert_one_line_error(run(command, words), 1, f"there is no wallet in {tmp_path / 'farmer'}")
+    assert not (tmp_path / "farmer").exists()
+
+
+@pytest.mark.parametrize("command", BEGINNING)
+def test_a_command_that_begins_an_account_says_so_once(run, command, tmp_path):
+    line = f"created a new wallet in {tmp_path / 'farmer'}\n"
+    assert line in run(command, BEGINNING[command][0]).stderr
+    assert line not in run(command, BEGINNING[command][0]).stderr
