@@ -271,6 +271,13 @@ def collect(app: bytes32, lease: bytes32, time: uint256, members: address[3], re
     spent: uint256 = seat.spent - min(seat.spent, bucket * (block.timestamp - seat.time) // DAY)
     # Use never touches the last seven days' rent.
     available: uint256 = min(bucket - spent, escrow - min(escrow, 7 * DAILY_RENT * price))
+    # fork repairs
+    if tenure.left_block != 0:
+        # A dismissed host gets at most the bucket's level at its dismissal. `seat.time` can be later than that.
+        level: int256 = convert(bucket - seat.spent, int256)
+        level += convert(bucket, int256) * (convert(tenure.left_time, int256) - convert(seat.time, int256)) // convert(DAY, int256)
+        available = min(available, convert(max(level, 0), uint256))
+    # end fork
     use: uint256 = min(max(fuel, tenure.fuel) - tenure.fuel, available // price) * price
     assert rent + use > 0, "Hosting: nothing to collect"
 
@@ -365,6 +372,11 @@ def assign(app: bytes32):
             # A host that returns while it could still collect keeps its claim, so that a reset cancels no rent.
             old: Tenure = self.tenures[app][host]
             unpaid: uint256 = old.left_time - min(old.rent_until, old.left_time) if block.number <= old.left_block + CLOSE_BLOCKS else 0
+            # fork repairs
+            if old.lease == lease:
+                # The other hosts have dismissed it, so its claim may be for a time of absence.
+                unpaid = 0
+            # end fork
             self.tenures[app][host] = Tenure(
                 lease=lease, seat=seat, rent_until=block.timestamp - unpaid, fuel=old.fuel, left_time=0, left_block=0, declined=False
             )

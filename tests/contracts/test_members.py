@@ -10,7 +10,7 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.members import VOUCH_GAS, is_member, read_founders, read_members, read_objectors
 from noria.execution.contract import Members
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS, FOUNDERS_MAX, NATIVE
+from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS, FOUNDERS_MAX, NATIVE, REPAIRS
 from noria.execution.spec.genesis import possession_message
 from noria.execution.system_contracts import MEMBERS, MINER_REGISTRY
 from noria.node.group import messages
@@ -29,6 +29,7 @@ from tests.contracts.network import (
 from tests.market.chains import EngineAccess
 
 BEFORE_NATIVE = FORKS_AT_GENESIS[: list(FORKS).index(NATIVE)]
+BEFORE_REPAIRS = FORKS_AT_GENESIS[: list(FORKS).index(REPAIRS)]
 GUEST, OTHER = address(7), address(8)
 
 
@@ -44,9 +45,9 @@ class Group(EngineAccess):
         return self.network.send_data(sender, MEMBERS, data, gas=VOUCH_GAS, value=value)
 
 
-@pytest.fixture
-def group(tmp_path: Path) -> Group:
-    return Group(tmp_path)
+@pytest.fixture(params=[BEFORE_REPAIRS, FORKS_AT_GENESIS], ids=["native", "repairs"])
+def group(tmp_path: Path, request: pytest.FixtureRequest) -> Group:
+    return Group(tmp_path, request.param)
 
 
 async def test_only_the_founders_are_members_at_first(group: Group) -> None:
@@ -119,14 +120,19 @@ async def test_the_heir_of_a_founders_index_is_no_founder(group: Group) -> None:
     assert await is_member(group, GUEST)
 
 
-async def test_the_first_64_genesis_miners_are_the_founders(tmp_path: Path) -> None:
-    assert messages.FOUNDERS_MAX <= FOUNDERS_MAX
+def crowded_group(path: Path) -> Group:
+    """Return a chain whose 64th and 65th genesis miners are the accounts 0 and 1."""
     spec, fillers = network_spec(2, parameters=replace(SMALL, miners_max=100)), []
     for number in range(100, 100 + FOUNDERS_MAX - 1):
         key, account = bls_key(number), Address(bytes([number]) * 20)
         proof = key.sign(possession_message(spec.origin, account, key.public_key))
         fillers.append(genesis_miner(0, address=account, bls_key=key.public_key, proof_of_possession=proof))
-    group = Group(tmp_path, spec=replace(spec, miners=(*fillers, *spec.miners)))
+    return Group(path, spec=replace(spec, miners=(*fillers, *spec.miners)))
+
+
+async def test_the_first_64_genesis_miners_are_the_founders(tmp_path: Path) -> None:
+    assert messages.FOUNDERS_MAX <= FOUNDERS_MAX
+    group = crowded_group(tmp_path)
     group.vote(0, "welcome", GUEST)
     assert await is_member(group, GUEST)
     group.vote(0, "vouch", GUEST, False)

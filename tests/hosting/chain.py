@@ -7,6 +7,7 @@ from pathlib import Path
 
 from noria.bindings.access import TransactionResult
 from noria.execution.spec.chain_spec import GenesisAccount
+from noria.execution.spec.forks import FORKS_AT_GENESIS, REPAIRS
 from noria.execution.spec.genesis import GenesisMiner, origin_root
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import Certificate, Change, Head, Term, draw_digest
@@ -21,6 +22,7 @@ from tests.contracts.network import bls_key, possession
 
 OWNER, STRANGER = KEYS[:2]
 PRICE, USE, BUDGET = 10**6, 3 * NOR, 50 * NOR
+BEFORE_REPAIRS = FORKS_AT_GENESIS[: FORKS_AT_GENESIS.index((REPAIRS, 0))]
 
 
 @cache

@@ -9,11 +9,12 @@ import pytest
 from noria.bindings.access import CallReverted
 from noria.bindings.sending import TransactionReverted
 from noria.execution.contract import Hosting, RewardPool
+from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import HOSTING, SETTLEMENT
 from noria.hosting.hub import calls, money, views
 from noria.hosting.hub.money import DAY
 from noria.hosting.hub.views import State
-from tests.hosting.chain import OWNER, PRICE, STRANGER, hosting_chain
+from tests.hosting.chain import BEFORE_REPAIRS, OWNER, PRICE, STRANGER, hosting_chain
 
 NAMES = ("one", "two")
 
@@ -62,12 +63,16 @@ class World:
             signed = choose(self.leases[name][-2:])
             members = self.random.sample(signed.hosts, choose([2, 3]))
             time = chain.now() + choose([0, 0, 30, 9 * DAY, -600, -DAY])
-            data = chain.collect_call(
-                signed, choose([0, self.random.randrange(10**13), 2**255]), time, members
-            )
+            fuel = choose([0, self.random.randrange(10**13), 2**255])
+            data = chain.collect_call(signed, fuel, time, members)
+            tenure = await views.read_tenure(chain.access, app.id, members[0])
             event = (await self.send(chain.miners[members[0]], data))[-1]
             self.payments[name].append((chain.now(), event["rent"], event["use"]))
             assert (await chain.app(name)).escrow == app.escrow - event["rent"] - event["use"]
+            is_repaired = chain.spec.forks != BEFORE_REPAIRS
+            if set(members[1:]) <= set(app.hosts) and (is_repaired or not tenure.left_block):
+                assert event["rent"] + event["use"] == app.payment(tenure, time, fuel, chain.now())
+                self.done["foreseen"] += 1
         elif action == "wait":
             await chain.advance(choose([1, 3600, DAY // 2, 2 * DAY]))
         elif action == "change":
@@ -107,7 +112,8 @@ class World:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 12))])
 async def test_spending_stays_within_its_bound_and_no_wei_is_stranded(tmp_path, seed):
-    async with hosting_chain(tmp_path, 6) as chain:
+    """Even seeds have the fork ``repairs``."""
+    async with hosting_chain(tmp_path, 6, forks=BEFORE_REPAIRS if seed % 2 else FORKS_AT_GENESIS) as chain:
         world = World(chain, seed)
         for _ in range(300):
             with suppress(CallReverted, TransactionReverted):
@@ -115,7 +121,7 @@ async def test_spending_stays_within_its_bound_and_no_wei_is_stranded(tmp_path, 
             await world.check()
         print(world.done)
         assert world.done["collect"] > 30
-        assert {"open", "assign", "change", "draw", "owner", "top_up"} < set(world.done)
+        assert {"open", "assign", "change", "draw", "owner", "top_up", "foreseen"} < set(world.done)
         for name in NAMES:
             if (app := await chain.app(name)).state == State.OPEN:
                 await world.send(OWNER, calls.close_call(app.id))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import Final
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
 from noria.bindings.miner_list import PAGE, read_miner_addresses
 from noria.bindings.sending import SEND_SECONDS, TransactionSender
 from noria.execution.contract import Members
@@ -16,6 +16,8 @@ from noria.primitives.types import Address
 
 VOUCH_GAS: Final = 120_000
 """Enough for the last of 64 founders. An estimate could miss a write that a pending vote makes necessary."""
+RETIRE_GAS: Final = 200_000
+"""The same for the vote that retires one of them."""
 
 
 async def is_member(access: ChainAccess, account: Address) -> bool:
@@ -33,13 +35,36 @@ async def read_members(access: ChainAccess) -> list[Address] | None:
 
 
 async def read_founders(access: ChainAccess) -> list[Address] | None:
-    """Return the accounts that admit and expel, or None without the fork ``native``."""
+    """Return the active founders, who admit and expel, or None without the fork ``native``."""
     return await _accounts(access, "founders")
 
 
 async def read_objectors(access: ChainAccess, account: Address) -> list[Address]:
     """Return the founders that have expelled an account."""
     return await _accounts(access, "objectors", account) or []
+
+
+async def read_retired(access: ChainAccess) -> list[Address] | None:
+    """Return the founders that have retired, or None without the fork ``repairs``."""
+    try:
+        return await _accounts(access, "retired")
+    except CallReverted:
+        return None
+
+
+async def read_supporters(access: ChainAccess, account: Address) -> list[Address]:
+    """Return the founders that have admitted an account. This needs the fork ``repairs``."""
+    return await _accounts(access, "supporters", account) or []
+
+
+async def read_retire_votes(access: ChainAccess, founder: Address) -> list[Address]:
+    """Return the founders that say yes to a founder's retirement. This needs the fork ``repairs``."""
+    return await _accounts(access, "retire_votes", founder) or []
+
+
+async def retire(voter: TransactionSender, founder: Address, yes: bool) -> None:
+    """Give or withdraw a yes to a founder's retirement, and wait for its block."""
+    await voter.send_call(Members.address, Members.encode("retire", founder, yes), gas=RETIRE_GAS)
 
 
 async def vouch(

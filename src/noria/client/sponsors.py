@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from noria.bindings.access import ChainAccess, ChainAccessError, NotANode, TransactionResult
-from noria.bindings.members import is_member, read_founders
+from noria.bindings.members import is_member, read_founders, read_retired
 from noria.client.providers.node_errors import NO_METHOD, CallFailed
 from noria.client.providers.node_socket import NodeSocket
 from noria.client.providers.saved_network import load_network
@@ -92,6 +92,8 @@ async def seek_admission(
     """
     if await read_founders(access) is None:
         return "the chain lacks the fork native: run `noria network upgrade` on each member"
+    if account.address in (await read_retired(access) or ()):
+        return f"{checksum_address(account.address)} is a retired founder, and no member: use another account"
     if sponsors is None:
         saved = load_network()
         sponsors = saved.sponsors if saved and saved.genesis_root == access.genesis_root else ()

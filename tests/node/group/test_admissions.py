@@ -6,9 +6,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from structlog.testing import capture_logs
 
-from noria.bindings.members import is_member, read_objectors
-from noria.client.sponsors import read_outcome
+from noria.bindings.members import is_member, read_objectors, retire
+from noria.bindings.sending import TransactionSender
+from noria.client.sponsors import read_outcome, seek_admission
 from noria.market.sponsorship import CONTEXT, Admit, Admitted, Outcome, Pending
 from noria.node.group import admissions
 from noria.node.group import issued as store
@@ -122,3 +124,21 @@ async def test_a_revocation_expels_its_accounts_once_the_node_runs(issuer: Issue
     expelling.cancel()
     assert await read_objectors(issuer.group, GUEST.address) == [address(0)]
     assert await is_member(issuer.group, OTHER.address)
+
+
+async def test_a_retired_founder_is_not_admitted_admits_nobody_and_sends_no_vote(issuer: Issuer) -> None:
+    assert await issuer.redeem(GUEST) == Admitted()
+    retired = PrivateKey(accounts()[0].private_key)
+    await retire(TransactionSender(issuer.group, retired), retired.address, True)
+    assert "has retired" in (await issuer.redeem(OTHER)).reason
+    assert "is a retired founder" in (await Issuer(issuer.group, issuer.issued, 1).redeem(retired)).reason
+    assert "is a retired founder" in await seek_admission(issuer.group, retired, ())
+    issuer.issued.revoke(id_of(KEY))
+    with capture_logs() as lines:
+        expelling = asyncio.create_task(issuer.payer().admissions.keep_expelling())
+        async with asyncio.timeout(60):
+            while not lines:
+                await asyncio.sleep(0.01)
+        expelling.cancel()
+    assert "has retired" in lines[0]["reason"]
+    assert await issuer.transactions() == 2

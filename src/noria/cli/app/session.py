@@ -103,7 +103,8 @@ async def address_of(access: RpcAccess, name: str) -> str | None:
 
 def paid_for(app: App) -> str:
     """Say how long the escrow lasts."""
-    seconds = app.dates(0)[0]
+    now = int(time.time())
+    seconds = app.dates(now)[0] - now
     span = f"{seconds // DAY_SECONDS} days" if seconds >= 2 * DAY_SECONDS else format_duration(seconds)
     return "frozen" if app.is_frozen else f"paid for at least {span}"
 

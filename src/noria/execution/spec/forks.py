@@ -152,7 +152,9 @@ FORKS: Final = {
     ),
     DATA: Fork(contracts={DATA_MARKET: "DataMarket", REWARD_POOL: "RewardPool.data"}),
     HOSTING_FORK: Fork(contracts={HOSTING: "Hosting", SETTLEMENT: "Settlement.hosting"}),
-    REPAIRS: Fork(contracts={PORTAL: "Portal.repairs"}),
+    REPAIRS: Fork(
+        contracts={PORTAL: "Portal.repairs", HOSTING: "Hosting.repairs", MEMBERS: "Members.repairs"}
+    ),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 

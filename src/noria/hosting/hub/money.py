@@ -2,6 +2,7 @@
 
 from typing import Final
 
+HOUR: Final = 3_600
 DAY: Final = 86_400
 RENT_FUEL: Final = 10**7
 """One host's rent per second."""

@@ -97,10 +97,26 @@ class App:
         return money.bucket_level(self.use, seat.spent, now - seat.time)
 
     def dates(self, now: int) -> tuple[int, int]:
-        """Return the earliest times of freezing and of deletion, if the hosts collect hourly."""
-        uncollected = (money.daily_rent(self.price) + self.use) // 24
-        freezes, deleted = money.seconds_left(self.escrow - uncollected, self.price, self.use)
+        """Return the earliest times of freezing and of deletion."""
+        # Hosts collect hourly, but wait up to a day while gas is dear.
+        seconds = max((now - seat.time for seat in self.seats if seat.time), default=0)
+        rent = money.daily_rent(self.price) * min(max(seconds, money.HOUR), money.DAY) // money.DAY
+        freezes, deleted = money.seconds_left(self.escrow - rent - self.use // 24, self.price, self.use)
         return now + freezes, now + deleted
+
+    def payment(self, tenure: Tenure, head_time: int, fuel: int, now: int) -> int:
+        """Return the wei that ``collect`` pays at `now` before the fee, for a head of seated hosts.
+
+        Without the fork ``repairs``, a dismissed host can get more use.
+        """
+        end = tenure.left_time or now
+        seconds = min(head_time, end) - max(tenure.rent_until, now - money.DAY)
+        rent = min(max(seconds, 0) * money.RENT_FUEL * self.price, self.escrow)
+        seat = self.seats[tenure.seat]
+        level = money.bucket_level(self.use, seat.spent, end - seat.time)
+        level -= self.use // 3 * max(seat.time - end, 0) // money.DAY
+        spare = self.escrow - rent - 7 * money.daily_rent(self.price)
+        return rent + max(min(fuel - tenure.fuel, min(level, spare) // self.price), 0) * self.price
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from typing import Final
 import structlog
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.bindings.members import is_member, read_founders, read_objectors, vouch
+from noria.bindings.members import is_member, read_founders, read_objectors, read_retired, vouch
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
 from noria.market.sponsorship import Admit, Admitted, Declined
@@ -38,8 +38,13 @@ class Admissions:
                 raise GroupError("the account has not signed the request")
             if (founders := await read_founders(self._access)) is None:
                 raise GroupError("its chain lacks the fork native")
+            retired = await read_retired(self._access) or ()
+            if self._sender.address in retired:
+                raise GroupError("it has retired as a founder, so its invitations admit nobody")
             if self._sender.address not in founders:
                 raise GroupError("it is no founder, so its invitations admit nobody")
+            if account in retired:
+                raise GroupError("the account is a retired founder, which is never a member again")
             if account not in founders:
                 # The record comes first, so that a revocation cannot miss the account.
                 await asyncio.to_thread(self._issued.redeem, issued, account)
@@ -61,6 +66,9 @@ class Admissions:
         while True:
             try:
                 if accounts := await asyncio.to_thread(self._issued.accounts):
+                    # Each vote would revert and cost gas. The accounts wait, in case of a reorganisation.
+                    if self._sender.address in (await read_retired(self._access) or ()):
+                        raise GroupError("this founder has retired, so only another one can expel")
                     results = await asyncio.gather(*map(self._expel, accounts), return_exceptions=True)
                     for error in filter(None, results):
                         raise error

@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from noria.bindings.access import ChainAccessError
+from noria.bindings.members import read_retired
 from noria.cli.mining.folder import ACCOUNT, NODE
 from noria.cli.network.group.folder import Member, command_for, has_chain, running_pid
 from noria.cli.network.group.output import say
@@ -17,6 +19,7 @@ from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import parse_seconds
+from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import AccountError, Keystore
 from noria.node.group.errors import GroupError, InvalidInvitation, WrongCode
 from noria.node.group.invitation import GroupKeys, Invitation, new_code, parse_invitation
@@ -29,6 +32,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.hexes import format_data
 from noria.primitives.times import format_time
+from noria.primitives.types import Address
 
 LIFE_DAYS_MAX: Final = 3_650
 NOTE_CHARACTERS_MAX: Final = 80
@@ -51,7 +55,7 @@ def issue(folder: Path, member: Member, expires: str | None, allowance: str | No
             _warn_of_money(folder, member, wei)
     elif has_chain(folder):
         warn(f"the invitation works only while this machine's node runs: run {command_for('up', folder)}")
-    if member.is_native and has_chain(folder) and not _is_founder(folder):
+    if member.is_native and has_chain(folder) and (not _is_founder(folder) or _has_retired(folder, member)):
         warn("this member is no founder, so the holders need `noria network admit` on one to run native code")
     say(f"{describe(issued)} Withdraw it with {command_for(f'invite --revoke {issued.id}', folder)}.")
     print()
@@ -121,8 +125,10 @@ def revoke(folder: Path, member: Member, named: str) -> None:
         say(f"This member fills its own wallet no more. {command_for('up', folder)} makes a new key for it.")
     else:
         say(f"Invitation {name} is revoked. It has used {exact_amount(issued.used)}, which its holders keep.")
-    if accounts:
-        listed = " ".join(map(checksum_address, accounts))
+    listed = " ".join(map(checksum_address, accounts))
+    if accounts and _has_retired(folder, member):
+        warn(f"this founder has retired, so only another one can expel: noria network expel {listed}")
+    elif accounts:
         end = time.monotonic() + EXPULSION_SECONDS
         while store.accounts() and running_pid(folder) is not None and time.monotonic() < end:
             time.sleep(POLL_SECONDS)
@@ -135,6 +141,19 @@ def revoke(folder: Path, member: Member, named: str) -> None:
 def _is_founder(folder: Path) -> bool:
     founders = {miner.address for miner in NodeFolder(folder / NODE).specification(None).miners}
     return any(account.address in founders for account in Keystore(folder / ACCOUNT).list())
+
+
+def _has_retired(folder: Path, member: Member) -> bool:
+    """Return whether the member's node runs, and shows that the member is a retired founder."""
+
+    async def read() -> list[Address]:
+        with suppress(ChainAccessError):
+            async with RpcAccess(member.url) as access:
+                return await read_retired(access) or []
+        return []
+
+    retired = [] if running_pid(folder) is None else asyncio.run(read())
+    return any(account.address in retired for account in Keystore(folder / ACCOUNT).list())
 
 
 def _state(issued: Issued) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from noria.bindings.access import ChainAccessError
-from noria.bindings.members import is_member, read_members
+from noria.bindings.members import is_member, read_members, read_retired
 from noria.cli.mining.folder import NODE, MineFolder
 from noria.cli.mining.report import enclave_line
 from noria.cli.network.disk import disk_line, disk_use
@@ -141,12 +141,16 @@ def _ask(url: str) -> dict[str, Any]:
 
 
 async def _members(url: str) -> dict[str, Any] | None:
-    """Return the miners that are members and whether the user's wallet is one; None without the fork."""
+    """Return the members among the miners and the wallet, and who has retired; None without the fork."""
     with suppress(ChainAccessError):
         async with RpcAccess(url) as access:
             if (miners := await read_members(access)) is not None:
                 has_wallet = (wallet := wallet_address()) is not None and await is_member(access, wallet)
-                return {"miners": list(map(checksum_address, miners)), "wallet": has_wallet}
+                return {
+                    "miners": list(map(checksum_address, miners)),
+                    "wallet": has_wallet,
+                    "retired": list(map(checksum_address, await read_retired(access) or ())),
+                }
     return None
 
 
@@ -168,6 +172,8 @@ def _print(found: dict[str, Any], as_json: bool) -> None:
             own = f" This machine runs {'it' if found['native'] else 'none'}." if found["running"] else ""
             wallet = " and your wallet" if members["wallet"] else ", but not your wallet"
             say(f"Members for native code: {count_of(len(members['miners']), 'miner')}{wallet}.{own}")
+            if members["retired"]:
+                say(f"Retired founders: {', '.join(members['retired'])}.")
         if disk := found.get("disk"):
             say(disk_line([disk]))
         if oracle := found["oracle"]:

@@ -1,0 +1,81 @@
+"""The retirement of a founder, and what it does to the other members. It needs the fork ``repairs``.
+
+All functions raise `ChainAccessError` if the chain is unavailable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.logs import scan
+from noria.bindings.members import read_founders, read_objectors, read_retired, read_supporters
+from noria.bindings.miner_list import read_miner_addresses
+from noria.execution.contract import Members
+from noria.primitives.types import Address, Hash32
+
+ACCOUNTS_MAX: Final = 8_192
+"""A copied key can vote on any number of accounts."""
+
+
+@dataclass(frozen=True, slots=True)
+class Effect:
+    """The accounts whose membership a founder's retirement changes.
+
+    Attributes
+    ----------
+    leaving, returning
+        The members that only this founder has admitted, and the admitted accounts that only it has expelled.
+    gap
+        Why the lists may be incomplete, or empty.
+    """
+
+    leaving: list[Address]
+    returning: list[Address]
+    gap: str
+
+
+def votes_needed(founders: int) -> int:
+    """Return how many of the active founders retire one against its will."""
+    return -(-2 * founders // 3)
+
+
+async def read_effect(access: ChainAccess, founder: Address, known: Iterable[Address] = ()) -> Effect:
+    """Return what a founder's retirement would change now.
+
+    The contract cannot list accounts, and nodes prune logs. So this examines the registered miners and the
+    `known` accounts, besides those in the founder's logs.
+    """
+    logged, gap = await _logged_accounts(access, founder)
+    accounts = dict.fromkeys([*known, *await read_miner_addresses(access), *logged])
+    if len(accounts) > ACCOUNTS_MAX:
+        gap = f"only {ACCOUNTS_MAX:,} of {len(accounts):,} accounts were examined"
+    founders = {*(await read_founders(access) or ()), *(await read_retired(access) or ())}
+    leaving, returning = [], []
+    for account in islice(accounts, ACCOUNTS_MAX):
+        if account in founders:
+            continue
+        supporters = await read_supporters(access, account)
+        objectors = await read_objectors(access, account)
+        if supporters == [founder] and not objectors:
+            leaving.append(account)
+        elif supporters and objectors == [founder]:
+            returning.append(account)
+    return Effect(leaving, returning, gap)
+
+
+async def _logged_accounts(access: ChainAccess, founder: Address) -> tuple[list[Address], str]:
+    """Return the accounts on which a founder has voted, oldest first, and why some may be missing."""
+    topics = [[Members.topic("Vouched")], [Hash32(founder.rjust(32, b"\0"))]]
+    logs = await scan(access, Members.address, topics, 1)
+    accounts = [event["account"] for log in logs if (event := Members.decode_log(log))]
+    try:
+        await access.logs([Members.address], topics, 0, min(1, (await access.head()).number))
+    except ChainAccessError as error:
+        if error.oldest_block is None:
+            raise
+        return accounts, f"this node keeps no logs from before block {error.oldest_block:,}"
+    return accounts, ""
