@@ -31,7 +31,7 @@ from noria.primitives.types import NOR
 from tests.childchain.operator.shop import settle
 from tests.childchain.parent import KEYS, local_parent
 from tests.childchain.scenarios.processes import until
-from tests.contracts.portal.world import CALLED, creation_code
+from tests.contracts.portal.world import CALLED, LARGE_CONTRACTS, creation_code
 
 OPERATOR, ALICE, STRANGER = KEYS[:3]
 HUB = replace(MAIN_HUB, block_seconds=0)
@@ -61,11 +61,19 @@ class Chain:
         return [decode_event(log) for log in result.logs if log.address == PORTAL]
 
     async def install(self, name="client"):
-        nonce, fields = (
-            await self.access.nonce(ALICE.address),
-            {"tip": 10**9, "fee": 10**10, "gas": 3_000_000},
-        )
-        code = creation_code(name)
+        return await self.create(creation_code(name))
+
+    async def install_heavy(self):
+        """Install an application whose callback needs more witness than a child's block holds."""
+        reader = await self.install("reader")
+        for code in LARGE_CONTRACTS:
+            await self.send(call_data("add(address)", await self.create(code, 5_500_000)), to=reader)
+        return reader
+
+    async def create(self, code, gas=3_000_000):
+        nonce = await self.access.nonce(ALICE.address)
+        tip = max(10**9, await self.access.tip())
+        fields = {"tip": tip, "fee": 10 * tip, "gas": gas}
         raw = sign_transaction(
             ALICE, chain_id=self.access.chain_id, nonce=nonce, to=b"", value=0, data=code, **fields
         )
@@ -76,12 +84,14 @@ class Chain:
     async def behave(self, mode):
         await self.send(call_data("set(uint256,bool,bytes)", mode, False, b""), to=self.client)
 
-    async def ask(self, budget=BUDGET, source=RAIN, gas=GAS):
-        data = calls.ask_call(source.name, b"city=Leeds", gas, ALICE.address)
-        return (await self.send(call_data("run(address,bytes)", PORTAL, data), budget, self.client))[0]
+    async def ask(self, budget=BUDGET, source=RAIN, gas=GAS, client=None):
+        data = call_data(
+            "run(address,bytes)", PORTAL, calls.ask_call(source.name, b"city=Leeds", gas, ALICE.address)
+        )
+        return (await self.send(data, budget, client or self.client))[0]
 
-    async def message(self, target, value=BUDGET):
-        return (await self.send(calls.send_call(target.number, target.client, b"hello", GAS), value))[0]
+    async def message(self, target, value=BUDGET, gas=GAS):
+        return (await self.send(calls.send_call(target.number, target.client, b"hello", gas), value))[0]
 
     async def callbacks(self):
         return await self.access.logs([self.client], [[CALLED]], 0, (await self.access.head()).number)
@@ -92,8 +102,8 @@ class Child(Chain):
         self.farm, self.number, self.node, self.courier = farm, number, None, None
         self._running = AsyncExitStack()
 
-    async def start(self, *, courier=True, money=10 * NOR):
-        parent, policy = self.farm.parent, Policy.of(HUB.force_seconds, 0, lag_seconds=3_600)
+    async def start(self, *, courier=True, money=10 * NOR, price=None):
+        parent, policy = self.farm.parent, Policy.of(HUB.force_seconds, 0, price, lag_seconds=3_600)
         folder = self.farm.folder / f"child{self.number}"
         config = ChildConfig(child=self.number, folder=folder, key=OPERATOR, policy=policy, clock=parent.now)
         self.node = node = await self._running.enter_async_context(open_child(parent.access, config))
@@ -210,8 +220,8 @@ class Farm(Chain):
 
 
 @asynccontextmanager
-async def open_farm(folder):
-    async with local_parent(folder / "main", HUB) as parent, AsyncExitStack() as stack:
+async def open_farm(folder, **spec):
+    async with local_parent(folder / "main", HUB, **spec) as parent, AsyncExitStack() as stack:
         farm = Farm(parent, folder, stack)
         await farm.seat_panel()
         farm.client = await farm.install()

@@ -50,6 +50,12 @@ class TransactionRefused(ChainAccessError):
     is_final = True
 
 
+class TooMuchState(TransactionRefused):
+    """The transaction reads more state than the proof of a child's block can hold."""
+
+    KIND = "too-much-state"
+
+
 class InsufficientFunds(TransactionRefused):
     """The account has less than the transaction needs; the message gives both amounts."""
 

@@ -25,6 +25,7 @@ from noria.bindings.access import (
     EventLog,
     Head,
     MinerContact,
+    TooMuchState,
     TransactionRefused,
     TransactionResult,
 )
@@ -146,7 +147,8 @@ class ExecutionAccess:
             return Hash32(outcome)
         if outcome.kind == KNOWN:
             return keccak256(raw)
-        raise TransactionRefused(f"the transaction was rejected: {outcome.message}")
+        refusal = TooMuchState if outcome.kind == TooMuchState.KIND else TransactionRefused
+        raise refusal(f"the transaction was rejected: {outcome.message}")
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:
         """Return a transaction's result, or `None` if it is not in the canonical chain."""

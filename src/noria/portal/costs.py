@@ -9,7 +9,7 @@ from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forwa
 from noria.bindings.portal.letters import MAIN, Letter, LetterKind
 from noria.childchain.hub import views as hub
 from noria.childchain.hub.prices import force_fee
-from noria.childchain.rules import LETTER_ROOM
+from noria.childchain.rules import GAS_PER_ROOM, LETTER_ROOM
 from noria.oracle.hub.views import read_price
 from noria.primitives.types import GWEI, NOR, Hash32, Wei
 
@@ -62,6 +62,17 @@ async def letter_cost(main: ChainAccess, letter: Letter) -> Wei:
     )
     entry = 0 if letter.target == MAIN else await entry_price(main, letter.target, size, base_fee)
     return Wei(gas * max(GWEI, base_fee) + entry)
+
+
+def pays_for_gas(gas: int, size: int, base_fee: int, price: int, *, is_repaid: bool = False) -> bool:
+    """Return whether a letter of `size` bytes buys a callback's `gas` on a child, at `price` wei per gas.
+
+    The operator gets the entry's fee. That always buys the gas of a forced transaction with the same room.
+    With `is_repaid`, its courier also gets the cost of a request.
+    """
+    room = LETTER_ROOM + size
+    repaid = gas * max(GWEI, base_fee) if is_repaid else 0
+    return gas <= GAS_PER_ROOM * room or gas * price <= force_fee(room, base_fee) + repaid
 
 
 def _rounded_up(wei: int) -> int:

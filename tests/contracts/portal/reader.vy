@@ -1,6 +1,6 @@
 # pragma version 0.4.3
 # pragma evm-version cancun
-# An application whose callback asks for the size of some contracts, but only if its request has succeeded.
+# An application whose callbacks ask for the size of some contracts, unless a request has failed.
 
 others: DynArray[address, 32]
 total: public(uint256)
@@ -21,5 +21,13 @@ def run(to: address, data: Bytes[2_000]):
 @external
 def handleOracleFulfillment(id: bytes32, answer: Bytes[1_024], error: Bytes[1_024]):
     if len(error) == 0:
-        for other: address in self.others:
-            self.total += other.codesize
+        self._read()
+
+@external
+def handleMessage(source: uint256, sender: address, data: Bytes[4_096]):
+    self._read()
+
+@internal
+def _read():
+    for other: address in self.others:
+        self.total += other.codesize

@@ -46,8 +46,10 @@ REVERT, BURN, HUNGRY = 1, 2, 3
 """Modes of ``client.vy``. A hungry callback needs 2,000,000 gas."""
 SILENT, DENY, REFUSE, TAX, GREEDY, ON_TOP, IDLE = range(1, 8)
 """Modes of ``token.vy``."""
+LARGE_CONTRACTS = [bytes([0x60, number]) + bytes.fromhex("600153615dc05ff3") for number in range(1, 18)]
+"""Each creates 24,000 bytes of code, of which one is its number."""
 WITHOUT_REPAIRS = FORKS_AT_GENESIS[: list(FORKS).index(REPAIRS)]
-REPAIRS_TIME = GENESIS_TIME + 86_400
+REPAIRS_TIME = GENESIS_TIME + 3_000
 LATE_REPAIRS = (*WITHOUT_REPAIRS, (REPAIRS, REPAIRS_TIME))
 refused = hub.refused
 
@@ -91,9 +93,8 @@ class Chain:
     def install_heavy(self) -> bytes:
         """Install an application whose callback needs more witness than a child's block holds."""
         reader = self.install("reader")
-        for number in range(17):
-            # It creates 24,000 bytes, of which one is the number.
-            self.transact(ALICE, bytes([0x60, number + 1]) + bytes.fromhex("600153615dc05ff3"), to=b"")
+        for code in LARGE_CONTRACTS:
+            self.transact(ALICE, code, to=b"")
             large = parse_data(self.receipt["contractAddress"])
             self.transact(ALICE, call_data("add(address)", large), to=reader)
         return reader

@@ -23,6 +23,7 @@ from noria.bindings.access import (
     Head,
     MinerContact,
     NotANode,
+    TooMuchState,
     TransactionRefused,
     TransactionResult,
 )
@@ -277,7 +278,9 @@ class RpcAccess:
                 return keccak256(raw)
             if not error.is_final:
                 raise
-            raise TransactionRefused(f"the node rejected a transaction: {error.reason}") from None
+            is_heavy = isinstance(error.data, dict) and error.data.get("kind") == TooMuchState.KIND
+            refusal = TooMuchState if is_heavy else TransactionRefused
+            raise refusal(f"the node rejected a transaction: {error.reason}") from None
         return Hash32(decode_bytes(sent, HASH_BYTES))
 
     async def result(self, transaction: Hash32) -> TransactionResult | None:

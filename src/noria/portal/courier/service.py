@@ -9,10 +9,11 @@ from typing import Any, Final, NoReturn
 
 import structlog
 
-from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds
+from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds, TooMuchState
 from noria.bindings.portal.calls import EXPIRY_SECONDS, courier_allowance, forward_reward
 from noria.bindings.portal.events import Asked, Forwarded, Relayed, Written, decode_event, topic_of
-from noria.bindings.portal.letters import MAIN
+from noria.bindings.portal.letters import MAIN, Letter
+from noria.bindings.portal.views import has_repairs
 from noria.bindings.sending import TransactionReverted
 from noria.bindings.transactions import with_margin
 from noria.childchain.hub.calls import claim_call
@@ -20,9 +21,12 @@ from noria.childchain.hub.events import child_topic
 from noria.childchain.node.service import ChildNode
 from noria.childchain.operator.committer import INCLUSION_SECONDS
 from noria.execution.system_contracts import CHAIN_HUB, PORTAL
+from noria.oracle.hub.views import read_source
 from noria.portal import costs
 from noria.portal.courier.account import CourierAccount
+from noria.portal.courier.advances import Advances
 from noria.portal.courier.agenda import Agenda, Item, Lane
+from noria.portal.courier.resending import can_resend, resend, resend_price
 from noria.portal.courier.watching import Watch
 from noria.portal.status import Action, Stage, Status
 from noria.portal.steps import portal_call, reach_time
@@ -42,7 +46,7 @@ CHORE_SECONDS: Final = 2.0
 LAST_RELAY_SECONDS: Final = EXPIRY_SECONDS - 6 * 3_600
 """The answer to an older request could lose against ``expire``, which repays no courier."""
 RESERVE_FORWARDS: Final = 50
-"""Relays leave the money for so many other steps, including the claim of the earnings."""
+"""Relays leave the money for so many other steps, such as claiming the earnings, and for all resends."""
 BURNT_GAS: Final = 200_000
 """Neither a lost race nor an honest token's refusal costs as much."""
 WARNING_SECONDS: Final = 600
@@ -68,7 +72,9 @@ class Courier:
         self._agenda = Agenda()
         self._workers: dict[Hash32, tuple[Lane, asyncio.Task[None]]] = {}
         self._chores: dict[str, asyncio.Task[None]] = {}
-        self._chores_at = self._warned_at = -math.inf
+        self._advances = Advances()
+        self._chores_at = -math.inf
+        self._warned_at: dict[str, float] = {}
         self._ahead_seconds, self._relaying_wei = 0.0, 0
         self._burning_tokens: set[Address] = set()
 
@@ -117,9 +123,12 @@ class Courier:
         try:
             await work
         except Exception as error:
-            if self._now() >= self._warned_at + WARNING_SECONDS:
-                self._warned_at, is_expected = self._now(), isinstance(error, ChainAccessError)
-                _log.warning("courier_failed", reason=str(error), exc_info=not is_expected)
+            self._warn("courier_failed", reason=str(error), exc_info=not isinstance(error, ChainAccessError))
+
+    def _warn(self, event: str, **fields: object) -> None:
+        if self._now() >= self._warned_at.get(event, -math.inf) + WARNING_SECONDS:
+            self._warned_at[event] = self._now()
+            _log.warning(event, **fields)
 
     async def _read_logs(self) -> None:
         heads = (self._replica.history.head, await self._account.child_access.head())
@@ -146,6 +155,8 @@ class Courier:
             status = await locate(
                 item.id, self._chains, {MAIN: item.main_block, self._child: item.child_block}
             )
+            if status and (status.closed or status.stage is Stage.OUT_OF_SIGHT or status.hub_id is None):
+                self._advances.open.discard(item.id)
             if status is None or self._is_over(status):
                 is_over = True  # A reorganisation reads its logs again.
             elif status.until is not None:
@@ -160,6 +171,10 @@ class Courier:
                     lane = item.lane
         except CallReverted:
             pass  # Another courier was faster, or a token refuses. Nothing was sent.
+        except TooMuchState:
+            # A trial costs the sender nothing. Only a repayment is worth another.
+            is_over = status is None or not self._repayment(status)
+            raise
         except TransactionReverted as error:
             # A token that passes the trial and then fails must not cost gas twice.
             if status is not None and (status.action, status.chain) == (Action.DELIVER, MAIN):
@@ -173,6 +188,8 @@ class Courier:
             due = max(now + (4 * pause if lane is Lane.OLD else min(pause, PAUSE_SECONDS_MAX)), item.moved)
             is_over = is_over or now > item.moved + self._lifetime
             self._agenda.put(item._replace(lane=lane), None if is_over else due)
+            if is_over:
+                self._advances.open.discard(item.id)
 
     def _is_over(self, status: Status) -> bool:
         """Return whether the rest is up to the recipient, or to the courier of another child."""
@@ -184,15 +201,37 @@ class Courier:
         if not status.is_covered or status.stage in (Stage.OUT_OF_SIGHT, Stage.NO_PANEL):
             return False
         if status.action is Action.RELAY and request is not None:
-            return max(head.timestamp, self._node.chain.head.timestamp) - request.time <= LAST_RELAY_SECONDS
+            age = max(head.timestamp, self._node.chain.head.timestamp) - request.time
+            return age <= LAST_RELAY_SECONDS and self._pays_for_gas(request.callback_gas, 0, is_repaid=True)
+        if status.action is Action.DELIVER and letter is not None and letter.target != MAIN:
+            # Only its delivery repays an answer, whatever the price has become.
+            return self._is_own(letter) or self._pays_for_gas(letter.gas, len(letter.encode()))
         if letter is not None and letter.target == MAIN and (tokens := letter.tokens):
             return tokens.main_token not in self._burning_tokens
-        if status.action is Action.FORWARD and letter is not None and (answer := letter.answer):
-            is_own = answer.courier == self.address and request is not None
-            repaid = min(answer.cost, request.budget) if request and is_own else 0
+        if status.action is Action.FORWARD and letter is not None and letter.answer:
             price = await costs.entry_price(self._main, self._child, len(letter.encode()), head.base_fee)
-            return price <= max(status.reward + repaid, forward_reward(head.base_fee))
+            return price <= max(status.reward + self._repayment(status), forward_reward(head.base_fee))
         return True
+
+    def _pays_for_gas(self, gas: int, size: int, *, is_repaid: bool = False) -> bool:
+        """Return whether a callback on the child pays the lowest price that the operator accepts."""
+        price = self._node.chain.mempool.min_tip
+        if costs.pays_for_gas(gas, size, self._replica.history.head.base_fee, price, is_repaid=is_repaid):
+            return True
+        reason = f"a callback of {gas:,} gas is not paid for at the operator's price of {price:,} wei"
+        self._warn("courier_skipped", reason=reason, remedy="its sender can run `noria child deliver`")
+        return False
+
+    def _is_own(self, letter: Letter) -> bool:
+        """Return whether a letter answers a request that this courier has relayed."""
+        return letter.answer is not None and letter.answer.courier == self.address
+
+    def _repayment(self, status: Status) -> int:
+        """Return what the delivery of an answer pays this courier."""
+        letter = status.letter
+        if status.request and letter and letter.answer and self._is_own(letter):
+            return min(letter.answer.cost, status.request.budget)
+        return 0
 
     async def _act(self, status: Status) -> bool:
         """Send the transaction that is due. Return False if it must wait for a block."""
@@ -208,23 +247,62 @@ class Courier:
         elif status.action is Action.RELAY and status.request is not None:
             if not await reach_time(self._main, account.main, status.request.time):
                 return False
+            if not await self._may_advance(status.request):
+                return False
             await self._relay(status, status.request)
         else:
-            data, value, gas = portal_call(status, self._child)
-            needed = await self._chains[status.chain].estimate_gas(account.address, PORTAL, data, value)
-            if gas and status.chain == MAIN and needed > gas:
-                raise CallReverted("the token needs more gas than the reward pays for")
-            sender = account.main if status.chain == MAIN else account.child
-            gas = max(gas, needed) if gas else with_margin(needed, data)
-            await sender.send_call(PORTAL, data, value, gas=gas, timeout_seconds=INCLUSION_SECONDS)
+            try:
+                await self._call(status)
+            except TooMuchState:
+                if await self._resend(status):
+                    return True
+                raise TooMuchState(f"the callback of 0x{status.id.hex()} reads too much state") from None
         _log.info("courier_step", id=f"0x{status.id.hex()}", step=str(status.action))
         return True
+
+    async def _call(self, status: Status) -> None:
+        account = self._account
+        data, value, gas = portal_call(status, self._child)
+        needed = await self._chains[status.chain].estimate_gas(account.address, PORTAL, data, value)
+        if gas and status.chain == MAIN and needed > gas:
+            raise CallReverted("the token needs more gas than the reward pays for")
+        sender = account.main if status.chain == MAIN else account.child
+        gas = max(gas, needed) if gas else with_margin(needed, data)
+        await sender.send_call(PORTAL, data, value, gas=gas, timeout_seconds=INCLUSION_SECONDS)
+
+    async def _resend(self, status: Status) -> bool:
+        """Resend a letter that the child has refused, if that repays the courier. Return whether it did."""
+        letter = status.letter
+        if letter is None or not self._is_own(letter):
+            return False
+        if not await can_resend(self._main, letter, self.address):
+            self._advances.refuse(status.id, self._now())
+            return False
+        if await resend_price(self._main, letter) > self._repayment(status):
+            return False
+        await resend(self._main, self._account.main, letter, timeout_seconds=INCLUSION_SECONDS)
+        _log.info("courier_step", id=f"0x{status.id.hex()}", step="resend")
+        return True
+
+    async def _may_advance(self, request: Asked) -> bool:
+        """Return False if a relay risks too much on a chain without the fork ``repairs``."""
+        source = await read_source(self._main, request.source)
+        objection = self._advances.objection(source.terms.fee if source else 0, self._now())
+        if objection is None or await has_repairs(self._main, self._child):
+            return True
+        remedy = "let the main chain adopt the fork repairs: see `noria network upgrade`"
+        self._warn("courier_limited", reason=objection, remedy=remedy)
+        return False
 
     async def _relay(self, status: Status, request: Asked) -> None:
         # The hub's price can double before the block. The courier never pays more than the child can repay.
         account, value = self._account, min(status.value, request.budget)
-        reserve = RESERVE_FORWARDS * forward_reward(self._replica.history.head.base_fee)
+        # Other workers must count the request before this one waits.
+        self._advances.open.add(request.id)
+        steps = RESERVE_FORWARDS + len(self._advances.open)
+        reserve = steps * forward_reward(self._replica.history.head.base_fee)
         if await self._main.balance(account.address) < self._relaying_wei + value + reserve:
+            self._advances.open.discard(request.id)
             raise InsufficientFunds(
                 "the courier cannot pay for more requests until its earnings arrive: send money to "
                 f"{checksum_address(account.address)} on the main chain"
