@@ -4,6 +4,7 @@ A version is a folder with a random salt::
 
     noria/settings.json   `Settings`
     noria/adapter/        the guest's source, for Python
+    noria/owner           the public key that signs the owner's commands, for Python
     noria/program.wasm    the module, for WASI
     packages/             the installed requirements, for Python
     app/                  the owner's files. A static site publishes these and no others.
@@ -29,6 +30,7 @@ Root: TypeAlias = Annotated[FolderId, msgspec.Meta(min_length=32, max_length=32)
 
 SETTINGS: Final = "noria/settings.json"
 ADAPTER: Final = "noria/adapter/"
+OWNER: Final = "noria/owner"
 PROGRAM: Final = "noria/program.wasm"
 PACKAGES: Final = "packages/"
 FILES: Final = "app/"

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.slow
 
 ARGUMENTS = PAYING | {
     "app logs": "notes",
+    "app exec": "notes flask",
     "app rollback": "notes",
     "app backup": "notes new.tar",
 }
@@ -21,7 +22,7 @@ NEEDING = {
     *("child deposit", "child withdraw", "child claim", "child leave", "child force", "child deliver"),
     *("child follow", "child retire"),
     *("data ask", "data publish", "data serve", "data price", "data close"),
-    *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close"),
+    *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close", "app exec"),
 }
 """They act for an account that has money or owns something."""
 BEGINNING = {

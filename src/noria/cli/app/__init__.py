@@ -12,6 +12,9 @@ COMMANDS: Final[dict[str, Lazy]] = {
     "list": Lazy("app.status:list_apps", "List your applications and their money."),
     "logs": Lazy("app.status:logs", "Show the last lines that the application has logged on its hosts."),
     "get": Lazy("app.status:get", "Send a request without a gateway, and check the hosts' signatures."),
+    "exec": Lazy(
+        "app.exec:exec_command", "Run a Python script or a framework's command on the hosted state."
+    ),
     "rollback": Lazy("app.deploy:rollback", "Return to an earlier version, and keep the state."),
     "backup": Lazy("app.escrow:backup", "Save the code and the state in a file that only you can read."),
     "restore": Lazy(

@@ -129,6 +129,7 @@ def deploy(
     """
     packed = pack(target, env_file, entry)
     key = keys.key(create=terms.budget is not None)  # Without a budget, it can only update.
+    packed = packed.owned_by(key)
     for line in packed.lines:
         note(line)
 

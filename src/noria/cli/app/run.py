@@ -61,9 +61,14 @@ def run(
     for line in (*packed.lines, "starting"):
         note(line)
     configure_logging("error")
+    uvloop.run(_serve(packed, port, state or state_folder(packed)))
+
+
+def state_folder(packed: Packed) -> Path:
+    """Return where an application keeps its state by default."""
     home = packed.path if packed.path.is_dir() else packed.path.parent
     name = packed.settings.entry.partition(":")[0] or packed.path.resolve().name
-    uvloop.run(_serve(packed, port, state or home / ".noria-state" / name))
+    return home / ".noria-state" / name
 
 
 async def _serve(packed: Packed, port: int, state: Path) -> None:

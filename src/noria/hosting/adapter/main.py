@@ -7,9 +7,10 @@ import sys
 import tempfile
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from . import frameworks, leftovers, seeds, stand_ins
+from . import commands, frameworks, leftovers, seeds, stand_ins
 from .messages import Request, Response, plain
 from .servers import Asgi, is_asgi, wsgi
 
@@ -25,10 +26,11 @@ def start() -> None:
         os.chdir("/app")
         seeds.install()
         stand_ins.install()
-        application = frameworks.load(settings["entry"])
-        _answer = Asgi(application) if is_asgi(application) else lambda request: wsgi(application, request)
-        frameworks.warm_up()
-        leftovers.end_start_up()
+        with commands.pending():
+            application = frameworks.load(settings["entry"])
+            _answer = Asgi(application) if is_asgi(application) else partial(wsgi, application)
+            frameworks.warm_up()
+            leftovers.end_start_up()
     except BaseException as error:
         _log(error)
         os._exit(1)
@@ -46,7 +48,7 @@ def serve() -> None:
         output = plain(400).encode("GET")
     else:
         try:
-            output = _answer(request).encode(request.method)
+            output = (commands.answer(request) or _answer(request)).encode(request.method)
         except BaseException as error:
             _log(error)
             output = plain(500).encode(request.method)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -13,16 +14,19 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.hosting import messages
+from noria.hosting.adapter.console import MARK
 from noria.hosting.client.backups import Backup
+from noria.hosting.client.commands import Command, Terminal, execute, rest_of_line
 from noria.hosting.client.lease import find_app
 from noria.hosting.heads import Certificate, InvalidCertificate, Roots
 from noria.hosting.hosts import Hosts
+from noria.hosting.http_messages import HttpRequest, HttpResponse
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
-from noria.hosting.version import FILES, SETTINGS, InvalidVersion, Settings, Update
+from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Settings, Update
 from noria.network.errors import TransportError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -31,6 +35,8 @@ from noria.work.ids import BlobId
 
 ANSWER_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.5
+LOG_PAGES_MAX: Final = 50
+_SEALED: Final = re.compile(rb"\n%b.*\n" % re.escape(MARK))
 _FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
 _T = TypeVar("_T")
 
@@ -77,6 +83,7 @@ class Owner:
         self._caller = key.sign(digest) if key else b""
         self.uploaded = 0
         """The bytes of chunks sent to all hosts."""
+        self._log_ends: dict[Address, int] = {}
 
     async def survey(self) -> Survey:
         """Ask every host for its status."""
@@ -182,8 +189,52 @@ class Owner:
         answers, faults = await self._ask_all(messages.GetLogs(), messages.Logs)
         entries = Counter[tuple[int, bytes]]()
         for each in answers.values():
-            entries |= Counter(entry[1:] for entry in each.entries)
+            entries |= Counter((at, _SEALED.sub(b"", text)) for _, at, text in each.entries)
         return sorted(entries.elements(), key=lambda entry: entry[0]), faults
+
+    async def execute(self, command: Command, terminal: Terminal) -> int:
+        """Do what `noria.hosting.client.commands.execute` describes. It also raises `HostsFailed`."""
+        assert self._key
+        name = self.app.name
+        if self._key.address != self.app.owner:
+            raise HostsFailed(f"{name} belongs to another account")
+        if not (update := (survey := await self.survey()).update):
+            raise HostsFailed(f"{name} cannot run a command: {survey.problem}")
+        paths = {entry.path for entry in (await self.folder(update.root)).entries}
+        if not any(path.startswith(ADAPTER) for path in paths):
+            raise HostsFailed(f"{name} is no Python application, so it runs no commands")
+        if OWNER not in paths:
+            raise HostsFailed(
+                f"version {update.number} of {name} comes from an earlier release, and runs no commands: "
+                "run `noria deploy` again, which keeps the state"
+            )
+        return await execute(self, name, self._key, command, terminal)
+
+    async def visit(self, request: HttpRequest) -> HttpResponse:
+        """Send a request as a gateway would, or raise `HttpError`."""
+        return await self._hosts.visit(request)
+
+    async def mark_log(self) -> None:
+        """Note where the hosts' logs end."""
+        answers, _ = await self._ask_all(messages.GetLogs(), messages.Logs)
+        self._log_ends = {host: each.entries[-1][0] for host, each in answers.items() if each.entries}
+
+    async def logged(self, start: bytes) -> bytes | None:
+        """Return the rest of a line that begins with `start`, if two hosts have logged it after the mark."""
+
+        async def search(host: Address) -> bytes | None:
+            after = self._log_ends.get(host, 0)
+            with suppress(*_FAULTS):
+                for _ in range(LOG_PAGES_MAX):
+                    page = await self._ask(host, messages.GetLogs(after), messages.Logs, ANSWER_SECONDS)
+                    found = rest_of_line(b"\n".join(text for *_, text in page.entries), start)
+                    if found or not page.entries:
+                        return found
+                    after = page.entries[-1][0]
+            return None
+
+        lines = Counter(filter(None, await asyncio.gather(*map(search, self.app.hosts))))
+        return next((line for line, hosts in lines.items() if hosts > 1), None)
 
     async def _upload(self, host: Address, folders: Sequence[Folder], chunks: Mapping[BlobId, bytes]) -> None:
         """Send a host what it lacks. If that fails, it can still copy the chunks from the others."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -15,8 +15,10 @@ from noria.client.files.hashing import refuse_keys
 from noria.client.files.trees import scan
 from noria.hosting import adapter
 from noria.hosting import version as layout
+from noria.hosting.client.commands import public_key
 from noria.hosting.client.requirements import imports, requirements
 from noria.hosting.version import CHUNK_BYTES, VERSION_BYTES_MAX, CannotHost, Settings
+from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
 from noria.work.files.manifest import FILES_MAX, Entry, Folder, InvalidFolder
 from noria.work.functions import CannotTravel
@@ -50,6 +52,15 @@ class Packed:
     def read(self, chunk: BlobId, /) -> bytes:
         """Return a chunk of the version."""
         return self.chunks[chunk]
+
+    def owned_by(self, owner: PrivateKey) -> Packed:
+        """Return a version that runs the commands of `owner`, if this is a Python application."""
+        if self.settings.kind != "python":
+            return self
+        key = public_key(owner)
+        entry = Entry(layout.OWNER, len(key), (blob_id(key),))
+        version = Folder([*self.version.entries, entry], CHUNK_BYTES, self.version.salt)
+        return replace(self, version=version, chunks=self.chunks | {blob_id(key): key})
 
 
 def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:

@@ -1,0 +1,299 @@
+"""Runs an owner's command on an application's state (``docs/protocol/sandbox.md``, "Commands")."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import re
+import secrets
+import time
+import zlib
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Literal, Protocol
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from noria.hosting.adapter.commands import HEADER
+from noria.hosting.adapter.console import MARK, NONCE_BYTES, OUTPUT_BYTES_MAX, masked
+from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import PrivateKey
+
+INPUT_BYTES_MAX: Final = 1 << 20
+"""For the words, the variables, the script and the input together."""
+ORDER_SECONDS: Final = 300
+"""How long a signed order is valid."""
+PATIENCE_SECONDS: Final = 180
+"""Hosts replace a failed one within this time."""
+PAUSE_SECONDS: Final = 1.0
+LOST_RUNS_MAX: Final = 3
+_PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
+_REPORT_BYTES_MAX: Final = 16 * OUTPUT_BYTES_MAX
+_UNKNOWN: Final = 504
+_FAILED: Final = (500, 502)
+"""The statuses of a run that has given up, on hosts and on this machine."""
+_REPEAT: Final = "You can repeat the command within a day: if it has taken effect, it does not run again"
+
+
+class InvalidCommand(ValueError):
+    """A command line cannot be sent."""
+
+
+class CommandFailed(Exception):
+    """A command has no exit code. The message says whether it has taken effect."""
+
+
+class Command(msgspec.Struct, frozen=True):
+    """A command line with further environment variables. `script` replaces the file that it names."""
+
+    words: tuple[str, ...]
+    variables: dict[str, str] = {}
+    script: bytes | None = None
+
+    @classmethod
+    def parse(cls, line: Sequence[str], variables: Mapping[str, str]) -> Command:
+        """Read ``[NAME=value …] PROGRAM [ARGUMENT …]`` and its local script, or raise `InvalidCommand`."""
+        words = list(line)
+        variables = dict(variables)
+        try:
+            "".join([*words, *variables, *variables.values()]).encode()
+        except UnicodeError:
+            raise InvalidCommand("the command or one of its variables is not UTF-8") from None
+        while words and (match := re.fullmatch(r"(?s)([A-Za-z_]\w*)=(.*)", words[0])):
+            variables[match[1]] = match[2]
+            del words[0]
+        if not words:
+            raise InvalidCommand("name a command after --, such as: python manage.py createsuperuser")
+        if words[0].endswith(".py"):
+            words.insert(0, "python")
+        if not _PYTHON.fullmatch(words[0]):
+            return cls((Path(words[0]).name, *words[1:]), variables)
+        while words[1:2] in (["-u"], ["-B"]):
+            del words[1]
+        match words[1:] or ["-"]:
+            case ["-c" | "-m", _, *_] | ["-", *_] as rest:
+                return cls(("python", *rest), variables)
+            case [path, *rest] if not path.startswith("-"):
+                if not (file := Path(path)).is_file():
+                    return cls(("python", path, *rest), variables)
+                with file.open("rb") as opened:
+                    script = opened.read(INPUT_BYTES_MAX + 1)
+                is_outside = file.is_absolute() or ".." in file.parts
+                return cls(("python", file.name if is_outside else path, *rest), variables, script)
+        raise InvalidCommand("python takes a script, -c CODE, -m MODULE or - here, and no other option")
+
+
+class Report(msgspec.Struct, frozen=True):
+    """How a run has ended. `output` has descriptors and untrusted bytes, and lacks its start if it `is_cut`.
+
+    A run that `wants` something has used `answered` answers, and has then printed `prompt`.
+    """
+
+    code: int
+    output: list[tuple[Literal[1, 2], bytes]]
+    is_cut: bool
+    wants: Literal["", "input", "line", "secret"]
+    answered: int
+    prompt: str
+    input_hash: str
+
+    @classmethod
+    def decode(cls, data: bytes) -> Report:
+        """Read a compressed report, or raise `CommandFailed`."""
+        try:
+            return msgspec.json.decode(zlib.decompressobj().decompress(data, _REPORT_BYTES_MAX), type=cls)
+        except (zlib.error, msgspec.DecodeError, RecursionError):
+            raise CommandFailed("the command's report is damaged, so check what it has done") from None
+
+
+class Terminal(Protocol):
+    """The owner's standard streams. A command gets input only when it reads."""
+
+    @property
+    def is_interactive(self) -> bool:
+        """Whether a person types the input."""
+
+    def show(self, report: Report) -> None:
+        """Print a run's output."""
+
+    def warn(self, message: str) -> None:
+        """Print a remark of Noria."""
+
+    def read_line(self, *, is_secret: bool) -> bytes:
+        """Return a typed line with its end, or nothing at the end of the input."""
+
+    def read(self, size: int) -> bytes:
+        """Return the input, or its first `size` bytes."""
+
+
+class Target(Protocol):
+    """Where the application runs."""
+
+    async def visit(self, request: HttpRequest) -> HttpResponse:
+        """Return a checked response, or raise `HttpError`. Status 504 means that the result is unknown."""
+
+    async def mark_log(self) -> None:
+        """Note where the log ends."""
+
+    async def logged(self, start: bytes) -> bytes | None:
+        """Return the rest of a line that begins with `start`, and was logged after the mark."""
+
+
+def public_key(owner: PrivateKey) -> bytes:
+    """Return what a version holds to recognise its owner's orders."""
+    return _signer(owner).public_key().public_bytes_raw()
+
+
+def rest_of_line(log: bytes, start: bytes) -> bytes | None:
+    """Return what follows `start` in its line of a log."""
+    return log.partition(start)[2].partition(b"\n")[0] or None
+
+
+async def execute(target: Target, name: str, owner: PrivateKey, command: Command, terminal: Terminal) -> int:
+    """Run a command once on the application `name`, and return its exit code. Only 0 changes the state.
+
+    If an interrupted call with the same command has taken effect, this shows its output instead.
+
+    Raises
+    ------
+    CommandFailed, InvalidCommand
+    """
+    identity = blake3(b"noria/app-command/1" + owner.secret + msgspec.json.encode(command, order="sorted"))
+    session = _Session(target, name, _signer(owner), identity[:16].hex(), secrets.token_hex(16))
+    given = _Input(terminal)
+    ticket, report = await session.renew("claim")
+    if report and not given.is_source_of(report):
+        terminal.warn("an interrupted run of this command, with other input, has taken effect")
+        await session.close()
+        ticket, report = await session.renew("claim")
+    if report:
+        terminal.warn("an interrupted run of this command has taken effect, so this only shows its output")
+    lost = 0
+    while not report or report.wants:
+        if report:
+            given.extend(report)
+        failure = await session.run(ticket, command, given)
+        # Only this tells for certain. It also cancels the order, which a host may have kept.
+        ticket, report = await session.renew("renew")
+        if report:
+            break
+        if isinstance(failure, Report):
+            report = failure
+        elif failure.status != _UNKNOWN or (lost := lost + 1) == LOST_RUNS_MAX:
+            await session.close()
+            raise CommandFailed(f"the command has changed nothing. {failure}")
+    terminal.show(report)
+    await session.close()
+    return report.code
+
+
+class _Input:
+    """What the command has asked for so far."""
+
+    def __init__(self, terminal: Terminal) -> None:
+        self.terminal = terminal
+        self.piped: bytes | None = None
+        self.answers: list[tuple[str, bytes]] = []
+
+    def extend(self, report: Report) -> None:
+        if report.wants == "input":
+            self._read_all()
+            return
+        self.terminal.show(report)
+        line = self.terminal.read_line(is_secret=report.wants == "secret")
+        self.answers[report.answered :] = [(report.prompt, line)]
+
+    def is_source_of(self, report: Report) -> bool:
+        """Return whether a run may have had this input."""
+        if self.terminal.is_interactive or not report.input_hash:
+            return not report.input_hash and (self.terminal.is_interactive or not report.answered)
+        return hashlib.sha256(self._read_all()).hexdigest() == report.input_hash
+
+    def _read_all(self) -> bytes:
+        if self.piped is None:
+            self.piped = self.terminal.read(INPUT_BYTES_MAX + 1)
+        return self.piped
+
+
+@dataclass(frozen=True, slots=True)
+class _Session:
+    """One client's orders about one command. A later session with the same `identity` takes over."""
+
+    target: Target
+    application: str
+    signer: Ed25519PrivateKey
+    identity: str
+    token: str
+
+    async def renew(self, action: Literal["claim", "renew"]) -> tuple[str, Report | None]:
+        """Return a new ticket, and the report if the command has taken effect."""
+        response, _ = await self._insist(action)
+        ticket, _, report = self._body(response).partition(b"\n")
+        return ticket.decode(errors="replace"), Report.decode(report) if report else None
+
+    async def run(self, ticket: str, command: Command, given: _Input) -> Report | HttpError:
+        """Order a run. Return what is known about its failure, in case it has failed."""
+        key = secrets.token_bytes(32)
+        fields = {"command": command, "input": given.piped, "answers": given.answers}
+        if len(msgspec.msgpack.encode(fields)) > INPUT_BYTES_MAX:
+            await self.close()
+            raise InvalidCommand("a command with its script and input may have 1 MiB: deploy larger files")
+        await self.target.mark_log()
+        try:
+            response = await self._send(
+                "run", ticket=ticket, key=key.hex(), is_terminal=given.terminal.is_interactive, **fields
+            )
+            failure = HttpError(response.status, response.body[:300].decode(errors="replace"))
+        except HttpError as error:
+            failure = error
+        if failure.status in _FAILED and (line := await self.target.logged(MARK + ticket.encode() + b" ")):
+            with suppress(ValueError):
+                sealed = base64.b64decode(line)
+                return Report.decode(masked(sealed[NONCE_BYTES:], key + sealed[:NONCE_BYTES]))
+        return failure
+
+    async def close(self) -> None:
+        """Remove the command's record and report from the state."""
+        response, is_repeated = await self._insist("close")
+        if not (is_repeated and response.status == 404):
+            self._body(response)
+
+    async def _insist(self, action: str) -> tuple[HttpResponse, bool]:
+        """Send an order that may be repeated. Also return whether it was."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        is_repeated = False
+        while True:
+            try:
+                return await self._send(action), is_repeated
+            except HttpError as error:
+                if error.status not in (503, _UNKNOWN) or time.monotonic() > deadline:
+                    raise CommandFailed(f"{error} {_REPEAT}") from None
+            is_repeated = True
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def _send(self, action: str, **fields: object) -> HttpResponse:
+        order = {"action": action, "name": self.identity, "session": self.token, **fields}
+        body = msgspec.json.encode(order | {"expires": int(time.time()) + ORDER_SECONDS})
+        headers = [(HEADER.encode(), self.signer.sign(body).hex().encode())]
+        return await self.target.visit(
+            HttpRequest(self.application, "POST", b"/noria-app-exec", headers, body)
+        )
+
+    def _body(self, response: HttpResponse) -> bytes:
+        if response.status in (404, 409):
+            raise CommandFailed("the same command was started again, and that run reports the result")
+        if response.status != 200:
+            raise CommandFailed(
+                f"The application has answered with the status {response.status}: "
+                f"see `noria app logs {self.application}`. {_REPEAT}"
+            )
+        return response.body
+
+
+def _signer(owner: PrivateKey) -> Ed25519PrivateKey:
+    return Ed25519PrivateKey.from_private_bytes(blake3(b"noria/app-command-key/1" + owner.secret))
