@@ -247,3 +247,27 @@ def test_an_update_counts_only_as_its_owner_signed_it() -> None:
     for data in (b"", update.encode() + b"\0", Update(0, root).encode(), Update(1, b"a").encode()):
         with pytest.raises(InvalidVersion):
             Update.decode(data)
+
+
+def test_well_known_is_the_only_hidden_folder_that_is_sent() -> None:
+    write({"index.html": "", ".well-known/security.txt": "", ".well-known/.env": "", ".git/config": ""})
+    write({"a/.well-known/b/c": "", "link/page.html": ""})
+    Path("link/.well-known").symlink_to("../.git")
+    packed = pack(".")
+    assert paths(packed, "app/") == {
+        "index.html",
+        ".well-known/security.txt",
+        "a/.well-known/b/c",
+        "link/page.html",
+    }
+    assert "left out: .git, .well-known/.env, link/.well-known" in packed.lines
+
+
+def test_the_owner_learns_what_visitors_will_not_get() -> None:
+    write({"site/index.html": "", "site/_redirects": "/old /new 301\n/* /index.html 200"})
+    assert pack("site").lines[-2:] == [
+        "unknown pages show index.html, as a single-page application needs",
+        "warning: gateways ignore these rules of _redirects: /old /new 301",
+    ]
+    write({"app/app.py": "", "app/static/film.mp4": "x" * (16 << 20)})
+    assert any("visitors cannot download static/film.mp4" in line for line in pack("app").lines)

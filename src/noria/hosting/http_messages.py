@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -55,11 +56,16 @@ class HttpRequest:
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """A response that is safe to send. Only an answer to ``HEAD`` has the header ``content-length``."""
+    """A response that is safe to send.
+
+    The functions in `rest` fetch the pieces that follow `body` in a large file, or raise `HttpError`. Only
+    such a response, or an answer to ``HEAD``, has the header ``content-length``.
+    """
 
     status: int
     headers: Headers
     body: bytes = b""
+    rest: Sequence[Callable[[], Awaitable[bytes]]] = ()
 
 
 class _Parts:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from noria.hosting.client.backups import Backup, InvalidBackup
 from noria.hosting.client.owner import _signed_by_all
+from noria.hosting.client.packing import pack
 from noria.hosting.heads import Certificate, Head, Roots
 from noria.work.files.manifest import Entry, Folder
 from noria.work.ids import blob_id
@@ -34,6 +35,15 @@ BACKUP = Backup(signed(HEAD, *HOSTS), VERSION, STATE, {blob_id(piece): piece for
 def file(tmp_path):
     BACKUP.save(tmp_path / "notes.tar", OWNER)
     return tmp_path / "notes.tar"
+
+
+@pytest.mark.parametrize("name", ["notes.tar", "renamed.bak"])
+def test_a_backup_in_the_project_is_not_deployed(file, name):
+    file.rename(file.with_name(name))
+    file.with_name("index.html").touch()
+    with tarfile.open(file.with_name("download.tar"), "w") as archive:
+        archive.add(__file__, "notes.txt")
+    assert pack(str(file.parent)).lines[1:3] == ["files: download.tar, index.html", f"left out: {name}"]
 
 
 def test_a_backup_is_a_private_tar_file_that_loads_again(file):

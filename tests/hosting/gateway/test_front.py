@@ -76,6 +76,34 @@ async def test_only_the_proxy_names_the_visitor(app, proxy, forwarded, visitor, 
 
 HIDDEN = ask(line=b"GET /hidden HTTP/1.1")
 SIZED = b"Content-Length: %d" % len(HIDDEN)
+
+
+@pytest.mark.parametrize("is_split", [False, True])
+@pytest.mark.parametrize(
+    ("framing", "body"),
+    [(SIZED, HIDDEN), (b"Transfer-Encoding: chunked", b"%x\r\n%b\r\n0\r\n\r\n" % (len(HIDDEN), HIDDEN))],
+    ids=["sized", "chunked"],
+)
+async def test_an_offer_to_upgrade_is_ignored_and_the_body_stays_a_body(app, framing, body, is_split):
+    offer = (
+        b"Host: notes.localhost\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA"
+    )
+    head = b"\r\n".join([POST, offer, framing, b"Expect: 100-continue", b"", b""])
+    async with front(app) as port, asyncio.timeout(60):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(head)
+        if is_split:
+            await reader.readuntil(b"100 Continue\r\n\r\n")
+        writer.write(body + b"GET /second HTTP/1.1\r\n%b\r\n\r\n" % offer + ask(line=b"GET /third HTTP/1.1"))
+        assert (await reader.read()).count(b"HTTP/1.1 200") == 3
+        writer.close()
+    assert [(each.target, each.body) for each in app.seen] == [
+        (b"/", HIDDEN),
+        (b"/second", b""),
+        (b"/third", b""),
+    ]
+
+
 REFUSED = {
     "length and chunks": (
         400,
@@ -83,7 +111,6 @@ REFUSED = {
     ),
     "two lengths": (400, ask(SIZED, b"Content-Length: 0", line=POST, body=HIDDEN)),
     "other coding": (400, ask(b"Transfer-Encoding: gzip, chunked", line=POST, body=b"0\r\n\r\n")),
-    "upgrade": (400, ask(SIZED, b"Connection: upgrade", b"Upgrade: h2c", line=POST, body=HIDDEN)),
     "two hosts": (400, ask(b"Host: other.localhost")),
     "line feed": (400, ask(b"A: b\nNoria-Proof: c")),
     "folded": (400, ask(b"A: b", b" c")),

@@ -1,5 +1,6 @@
 """Static sites, which no host can alter."""
 
+import gzip
 import random
 
 import pytest
@@ -108,3 +109,62 @@ async def test_the_cache_is_bounded_and_outlives_the_hosts(fake, get):
     kept = await get("/one")
     assert (kept.body, dict(kept.headers)[b"noria-stale"]) == (FILM, b"1")
     assert (await get("/two")).status == 503
+
+
+BROWSER = {"accept": b"text/html,*/*;q=0.8", "sec_fetch_dest": b"document"}
+SHELL = {"app/index.html": b"shell", "app/main.js": b"script"}
+
+
+@pytest.mark.parametrize(
+    ("more", "status", "body"),
+    [
+        ({}, 200, b"shell"),
+        ({"app/404.html": b"lost"}, 404, b"lost"),
+        ({"app/about.html": b"about"}, 404, b"The site notes has no such file."),
+        ({"app/404.html": b"lost", "app/200.html": b"found"}, 200, b"found"),
+        ({"app/404.html": b"lost", "app/_redirects": b"# all\r\n/*  /index.html  200\r\n"}, 200, b"shell"),
+        ({"app/404.html": b"lost", "app/_redirects": b"/* /none.html 200\n/* / 301\n\xff"}, 404, b"lost"),
+    ],
+)
+async def test_a_single_page_application_shows_its_page_for_every_route(fake, get, more, status, body):
+    fake.deploy(SHELL | more)
+    for target, headers in (("/users/7?a=b.js", {}), ("/users/", BROWSER), ("/users/ada.lovelace", BROWSER)):
+        response = await get(target, **headers)
+        assert (response.status, response.body) == (status, body)
+
+
+@pytest.mark.parametrize(
+    ("target", "headers"),
+    [
+        ("/old.js", {}),
+        ("/model.glb", {}),
+        ("/report.PDF", BROWSER),
+        ("/.well-known/none", BROWSER),
+        ("/api/items", {"accept": b"application/json"}),
+        ("/api/items", {"accept": b"*/*", "sec_fetch_dest": b"empty"}),
+        ("/avatars/7", {"accept": b"image/webp,*/*;q=0.8"}),
+    ],
+)
+async def test_a_missing_asset_never_becomes_a_page(fake, get, target, headers):
+    fake.deploy(SHELL | {"app/200.html": b"found"})
+    assert (await get(target, **headers)).status == 404
+
+
+async def test_a_page_needs_no_suffix(fake, get):
+    fake.deploy(SITE | {"app/about.html": b"about", "app/empty.html": b"other", "app/a b.html": b"other"})
+    assert [(await get(target)).body for target in ("/about?a", "/empty", "/a%20b")] == [b"about", b"", b""]
+
+
+async def test_text_is_compressed_for_a_visitor_who_asks_for_all_of_it(fake, get):
+    text = b"let a = 1;" * 500
+    fake.deploy(SITE | {"app/long.js": text})
+    response = await get("/long.js", accept_encoding=b"br, gzip;q=0.5")
+    headers = dict(response.headers)
+    assert (gzip.decompress(response.body), headers[b"content-encoding"]) == (text, b"gzip")
+    assert headers[b"vary"] == b"accept-encoding"
+    assert (await get("/long.js", if_none_match=headers[b"etag"])).status == 304
+    assert (await get("/long.js", if_range=headers[b"etag"], range=b"bytes=9-")).body == text
+    assert (await get("/long.js", accept_encoding=b"gzip", range=b"bytes=9-")).body == text[9:]
+    for refusal in (b"", b"br", b"gzip;q=0", b"gzip; q=0.000"):
+        assert (await get("/long.js", accept_encoding=refusal)).body == text
+    assert (await get("/film.mp4", accept_encoding=b"gzip")).body == FILM

@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.app.run import EntryOption, EnvFileOption, state_folder
-from noria.cli.app.session import session, valid_name
+from noria.cli.app.session import session, show_bytes, valid_name
 from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
@@ -27,7 +27,6 @@ from noria.hosting.client.local_commands import execute_locally
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.packing import pack, read_variables
 from noria.primitives.keys import PrivateKey
-from noria.work.results.decode import printable
 
 PASSED: Final = "DJANGO_SUPERUSER_"
 """Variables with this prefix are meant for a command, wherever it runs."""
@@ -105,11 +104,7 @@ class _Terminal:
         if report.is_cut:
             warn("this is only the end of the output")
         for number, data in report.output:
-            stream = sys.stdout if number == 1 else sys.stderr
-            stream.buffer.write(
-                printable(data.decode(errors="replace")).encode() if stream.isatty() else data
-            )
-            stream.flush()
+            show_bytes(data, sys.stdout if number == 1 else sys.stderr)
 
     def warn(self, message: str) -> None:
         warn(message)

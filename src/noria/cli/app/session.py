@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, TextIO
 
 import typer
 
@@ -27,6 +27,7 @@ from noria.hosting.protocol import app_protocol
 from noria.primitives.amounts import short_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time
+from noria.work.results.decode import printable
 
 
 def valid_name(name: str) -> str:
@@ -99,6 +100,12 @@ async def address_of(access: RpcAccess, name: str) -> str | None:
         if isinstance(url := (await access.ask("noria_status", kind=dict)).get("gateway"), str):
             return url.replace("{name}", name)
     return None
+
+
+def show_bytes(data: bytes, stream: TextIO) -> None:
+    """Write an application's output unchanged, but escape control characters on a terminal."""
+    stream.buffer.write(printable(data.decode(errors="replace")).encode() if stream.isatty() else data)
+    stream.flush()
 
 
 def paid_for(app: App) -> str:

@@ -10,7 +10,16 @@ from urllib.parse import quote
 
 import typer
 
-from noria.cli.app.session import NameArgument, address_of, dates, linked, money_fields, paid_for, session
+from noria.cli.app.session import (
+    NameArgument,
+    address_of,
+    dates,
+    linked,
+    money_fields,
+    paid_for,
+    session,
+    show_bytes,
+)
 from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
@@ -21,7 +30,7 @@ from noria.hosting.client.lease import find_app
 from noria.hosting.client.owner import Owner
 from noria.hosting.gateway.sites import Gateway
 from noria.hosting.hosts import Hosts
-from noria.hosting.http_messages import HttpRequest, HttpResponse
+from noria.hosting.http_messages import HttpRequest
 from noria.hosting.hub import money
 from noria.hosting.hub.views import PAGE, App, State, read_app, read_name_count, read_named
 from noria.primitives.addresses import checksum_address
@@ -176,24 +185,23 @@ def get(
         raise BadArgument(f"--method {method!r:.50} is not a word such as PUT")
     target = quote("/" + path.removeprefix("/"), safe="/?&=%:+,;@", errors="surrogateescape").encode()
 
-    async def run() -> HttpResponse:
+    async def run() -> int:
         async with linked(node) as (_, links):
             hosts = Hosts(links)
             try:
-                return await Gateway(hosts).answer(
+                response = await Gateway(hosts).answer(
                     HttpRequest(name, method, target, [*headers.items()], body)
                 )
+                head = [b"HTTP/1.1 %d" % response.status, *map(b": ".join, response.headers), b"", b""]
+                show_bytes(b"\n".join(head) * include + response.body, sys.stdout)
+                for fetch in response.rest:
+                    show_bytes(await fetch(), sys.stdout)
+                return response.status
             finally:
                 await hosts.close()
 
-    response = asyncio.run(run())
-    head = [b"HTTP/1.1 %d" % response.status, *map(b": ".join, response.headers), b"", b""]
-    output = b"\n".join(head) * include + response.body
-    sys.stdout.buffer.write(
-        printable(output.decode(errors="replace")).encode() if sys.stdout.isatty() else output
-    )
-    if response.status >= 400:
-        raise CommandError(f"{name} has answered with the status {response.status}")
+    if (code := asyncio.run(run())) >= 400:
+        raise CommandError(f"{name} has answered with the status {code}")
 
 
 def _standing(record: App) -> str:

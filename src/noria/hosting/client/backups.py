@@ -13,6 +13,7 @@ from __future__ import annotations
 import io
 import tarfile
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -98,6 +99,16 @@ class Backup:
         if files:
             raise ValueError(f"its head does not name {min(files)!r}")
         return cls(certificate, folders[0], folders[1], chunks)
+
+
+def is_backup(path: Path) -> bool:
+    """Return whether a regular file begins like a backup, whatever its name."""
+    start = b"proof/head\0"
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(len(start)) == start
+    return False
 
 
 def _read_files(path: Path) -> dict[str, bytes]:

@@ -15,8 +15,11 @@ from noria.client.files.hashing import refuse_keys
 from noria.client.files.trees import scan
 from noria.hosting import adapter
 from noria.hosting import version as layout
+from noria.hosting.client.backups import is_backup
 from noria.hosting.client.commands import public_key
 from noria.hosting.client.requirements import imports, requirements
+from noria.hosting.gateway import paths
+from noria.hosting.messages import RESPONSE_BYTES_MAX
 from noria.hosting.version import CHUNK_BYTES, VERSION_BYTES_MAX, CannotHost, Settings
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
@@ -27,6 +30,8 @@ from noria.work.ids import BlobId, blob_id
 SCRIPTS: Final = ("wsgi.py", "app.py", "main.py", "application.py", "server.py", "asgi.py")
 BESIDE_SCRIPT: Final = ("static", "templates", "views")
 SKIPPED: Final = ("__pycache__", "node_modules")
+WELL_KNOWN: Final = ".well-known"
+"""The one hidden folder that is meant for visitors (RFC 8615)."""
 SQLITE: Final = b"SQLite format 3\0"
 PRIVATE: Final = (".py", ".pyc", ".db", ".sqlite", ".sqlite3", ".sql", ".env")
 """A static site would publish these."""
@@ -94,6 +99,11 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         settings = Settings("python", entry, variables)
         packages, about = requirements(path if path.is_dir() else path.parent, own)
         lines += about
+        if large := [name for name in sorted(own) if len(own[name]) >= RESPONSE_BYTES_MAX]:
+            lines.append(
+                f"warning: a response has less than {RESPONSE_BYTES_MAX >> 20} MiB, so visitors cannot "
+                f"download {_some(large)}; put downloads into a static site"
+            )
         files |= {layout.PACKAGES + name: data for name, data in packages.items()}
         files |= {
             layout.ADAPTER + file.name: file.read_bytes() for file in Path(*adapter.__path__).glob("*.py")
@@ -101,6 +111,7 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
     else:
         _check_site(path, own, variables)
         settings = Settings("static")
+        lines += _about_routes(own)
     files[layout.SETTINGS] = msgspec.json.encode(settings)
     if len(files[layout.SETTINGS]) > layout.SETTINGS_BYTES_MAX:
         raise CannotHost(
@@ -166,7 +177,9 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
     path, root, skipped = folder / part, (folder / part).resolve(), []
 
     def skips(real: str) -> bool:
-        is_skipped = os.path.lexists(f"{real}/pyvenv.cfg") or Path(real).name in SKIPPED
+        is_skipped = (
+            os.path.lexists(f"{real}/pyvenv.cfg") or Path(real).name in SKIPPED or is_backup(Path(real))
+        )
         skipped.extend([os.path.relpath(real, root)] * (is_skipped and not real.endswith(SKIPPED[0])))
         return is_skipped or real.endswith(("-shm", ".pyc"))
 
@@ -190,7 +203,16 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
             f"cannot send {error.what}: {error.reason}; {remedy.partition(', or pass')[0]}"
         ) from None
     files.pop("", None)
-    return files, sorted(skipped + [os.path.relpath(name, tree.path) for name in tree.hidden])
+    for hidden in map(Path, tree.hidden):
+        name = os.path.relpath(hidden, tree.path)
+        if hidden.name == WELL_KNOWN and hidden.is_dir() and not hidden.is_symlink():
+            found, left_out = _read(hidden, "", f"{top}/{name}")
+            files.pop(f"{top}/{name}".removesuffix(WELL_KNOWN).lstrip("/"), None)  # It looked empty.
+            files |= found
+            skipped += [f"{name}/{each}" for each in left_out]
+        else:
+            skipped.append(name)
+    return files, sorted(skipped)
 
 
 def _find_entry(own: dict[str, bytes]) -> str:
@@ -225,6 +247,18 @@ def _check_site(path: Path, own: dict[str, bytes], variables: dict[str, str]) ->
         )
     if variables:
         raise CannotHost("a static site has no variables; leave out --env-file")
+
+
+def _about_routes(own: dict[str, bytes]) -> list[str]:
+    """Say what a static site does with a path that names no file."""
+    rules = paths.rules_in(own.get(paths.REDIRECTS, b""))
+    if page := paths.fallback_of(own, rules):
+        lines = [f"unknown pages show {page}, as a single-page application needs"]
+    else:
+        lines = ["unknown pages get status 404; for a single-page application, copy index.html to 200.html"]
+    if ignored := [rule for rule in rules if not paths.CATCH_ALL.fullmatch(rule)]:
+        lines.append(f"warning: gateways ignore these rules of {paths.REDIRECTS}: {_some(ignored)}")
+    return lines
 
 
 def _check_size(sizes: dict[str, int]) -> None:

@@ -11,7 +11,7 @@ from http import HTTPStatus
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
 
 from noria.hosting.gateway.settings import GatewaySettings
 from noria.hosting.http_messages import (
@@ -70,13 +70,15 @@ class Front:
             response = _error_page(error, closes=not is_read)
         finally:
             self._held -= len(body)
-        self._held += len(response.body)
+        # One further piece is in transit at a time, and none is larger than the first.
+        held = len(response.body) * (2 if response.rest else 1)
+        self._held += held
         try:
-            # uvicorn closes the connection of an incomplete response.
-            with suppress(TimeoutError):
-                await _respond(send, response)
+            # uvicorn closes the connection of an incomplete response, so the visitor sees that it is short.
+            with suppress(TimeoutError, HttpError):
+                await _respond(receive, send, response)
         finally:
-            self._held -= len(response.body)
+            self._held -= held
 
     def _admit(self, scope: Scope) -> tuple[str, Headers, bool]:
         """Return the application's name, the headers that it may see, and whether a body follows."""
@@ -101,8 +103,7 @@ class Front:
         has_body = coding is not None or length > 0
         if len(hosts) != 1 or scope["raw_path"][:1] != b"/" or scope["method"] == "CONNECT":
             raise HttpError(400, "A request needs one Host header and a path.")
-        # After an upgrade, the parser would take the body for the next request.
-        if has_body and (b"upgrade" in last or (coding or b"chunked").strip().lower() != b"chunked"):
+        if (coding or b"chunked").strip().lower() != b"chunked":
             raise HttpError(400, "Send the body over plain HTTP/1.1, with a length or in chunks.")
         if (name := settings.name_at(hosts[0].decode("latin-1").strip())) is None:
             raise HttpError(404, f"This gateway serves each application at NAME.{settings.domain}.")
@@ -141,18 +142,40 @@ def _error_page(error: HttpError, *, closes: bool) -> HttpResponse:
     return HttpResponse(error.status, headers, text.encode(errors="replace"))
 
 
-async def _respond(send: Send, response: HttpResponse) -> None:
-    headers, body = response.headers, response.body
+async def _respond(receive: Receive, send: Send, response: HttpResponse) -> None:
+    headers = response.headers
     if response.status not in (204, 304) and all(name != b"content-length" for name, _ in headers):
-        headers = [*headers, (b"content-length", b"%d" % len(body))]
+        headers = [*headers, (b"content-length", b"%d" % len(response.body))]
+    start = {"type": "http.response.start", "status": response.status, "headers": headers}
+    await _send_body(send, response.body, start, has_more=bool(response.rest))
+    if not response.rest:
+        return
+    # The owner pays for each piece, so stop when the visitor has left.
+    left = asyncio.create_task(_disconnection(receive))
+    try:
+        for fetch in response.rest:
+            if left.done():
+                return
+            await _send_body(send, await fetch(), has_more=fetch is not response.rest[-1])
+    finally:
+        left.cancel()
+
+
+async def _disconnection(receive: Receive) -> None:
+    while (await receive())["type"] != "http.disconnect":
+        pass
+
+
+async def _send_body(send: Send, body: bytes, start: Message | None = None, *, has_more: bool) -> None:
     async with asyncio.timeout(BODY_SECONDS * (1 + len(body) // MIB)):
-        await send({"type": "http.response.start", "status": response.status, "headers": headers})
+        if start:
+            await send(start)
         while len(body) > _PIECE_BYTES:
             await send({"type": "http.response.body", "body": body[:_PIECE_BYTES], "more_body": True})
             body = memoryview(body)[_PIECE_BYTES:]  # type: ignore[assignment]
             # Yield, so that the transport can write and detect a stalled client.
             await asyncio.sleep(0)
-        await send({"type": "http.response.body", "body": body})
+        await send({"type": "http.response.body", "body": body, "more_body": has_more})
 
 
 @lru_cache(1_024)

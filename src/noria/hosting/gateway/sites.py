@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import mimetypes
+import gzip
 import re
 from collections import OrderedDict
-from collections.abc import Sequence
-from dataclasses import dataclass
-from functools import lru_cache
-from pathlib import PurePosixPath
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
 from typing import Final, Protocol
 from urllib.parse import quote, unquote
 
+from noria.hosting.gateway import conditions, paths
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse
 from noria.hosting.messages import RESPONSE_BYTES_MAX
 from noria.hosting.version import FILES, VERSION_BYTES_MAX, Update
@@ -24,16 +24,10 @@ from noria.work.ids import BlobId
 CACHE_BYTES_MAX: Final = 128 * MIB
 _PARSED_FACTOR: Final = 10
 """A parsed manifest takes up to this many times its size."""
-_RANGE: Final = re.compile(rb"bytes=([0-9]{0,12})-([0-9]{0,12})")
-# Python's own table, without the machine's, so that all gateways agree.
-_TYPES: Final = mimetypes.MimeTypes().types_map[True] | {
-    ".js": "text/javascript",
-    ".mjs": "text/javascript",
-    ".md": "text/markdown",
-    ".webp": "image/webp",
-    ".woff": "font/woff",
-    ".woff2": "font/woff2",
-}
+PIECE_BYTES: Final = MIB
+"""A larger file than a response holds is fetched, checked and sent in pieces of this size."""
+_COMPRESSED_SIZES: Final = range(1_024, 4 * MIB)
+_COMPRESSED_TYPES: Final = re.compile(rb"^text/|(json|xml|wasm)$")
 
 
 class Source(Protocol):
@@ -48,6 +42,7 @@ class Source(Protocol):
 class _Site:
     chunk_bytes: int
     files: dict[str, Entry]
+    fallback: str | None
 
 
 class Gateway:
@@ -72,34 +67,72 @@ class Gateway:
 
     async def _serve(self, request: HttpRequest, site: _Site) -> HttpResponse:
         quoted, mark, query = request.target.partition(b"?")
-        path, asked = unquote(quoted)[1:], dict(request.headers)
-        status, entry = 200, site.files.get(path + "index.html" if path[-1:] in ("", "/") else path)
-        if entry is None and f"{path}/index.html" in site.files:
+        path = unquote(quoted)[1:]
+        asked = _joined(request.headers)
+        if entry := site.files.get(path + "index.html" if path[-1:] in ("", "/") else path):
+            return await self._file(request, site, entry, asked)
+        if f"{path}/index.html" in site.files:
             return HttpResponse(302, [(b"location", f"/{quote(path)}/".encode() + mark + query)])
-        if entry is None:
-            status, entry, asked = 404, site.files.get("404.html"), {}
-            if entry is None:
-                raise HttpError(404, f"The site {request.name} has no such file.")
+        if entry := site.files.get(f"{path}.html"):
+            return await self._file(request, site, entry, asked)
+        if site.fallback and paths.is_route(path, asked):
+            response = await self._file(request, site, site.files[site.fallback], asked)
+            response.headers.append((b"vary", b"accept, sec-fetch-dest"))
+            return response
+        if entry := site.files.get("404.html"):
+            return replace(await self._file(request, site, entry, {}), status=404)
+        raise HttpError(404, f"The site {request.name} has no such file.")
+
+    async def _file(
+        self, request: HttpRequest, site: _Site, entry: Entry, asked: Mapping[bytes, bytes]
+    ) -> HttpResponse:
+        name = request.name
         tag = b'"%b"' % blake3(b"".join(entry.chunks))[:16].hex().encode()
-        headers = [(b"etag", tag), (b"cache-control", b"no-cache")]
-        if tag in asked.get(b"if-none-match", b""):
-            return HttpResponse(304, headers)
-        headers += (b"content-type", _content_type(entry.path)), (b"accept-ranges", b"bytes")
+        kind = paths.content_type(entry.path)
+        part = conditions.asked_range(asked, tag, entry.size)
+        may_compress = entry.size in _COMPRESSED_SIZES and _COMPRESSED_TYPES.search(kind)
+        compresses = (
+            may_compress and part is None and request.method == "GET" and conditions.accepts_gzip(asked)
+        )
+        # A weak tag keeps a visitor from resuming a compressed download with plain bytes.
+        headers = [(b"etag", b"W/" + tag if compresses else tag), (b"cache-control", b"no-cache")]
+        if may_compress:
+            headers.append((b"vary", b"accept-encoding"))
+        if status := conditions.failed_condition(asked, tag):
+            return HttpResponse(status, headers)
+        if part is not None and not part:
+            return HttpResponse(416, [(b"content-range", b"bytes */%d" % entry.size)])
+        headers.append((b"content-type", kind))
+        if compresses:
+            headers.append((b"content-encoding", b"gzip"))
+            return HttpResponse(200, headers, await self._compressed(name, entry, tag))
+        headers.append((b"accept-ranges", b"bytes"))
+        if part:
+            headers.append((b"content-range", b"bytes %d-%d/%d" % (part.start, part.stop - 1, entry.size)))
+        status = 206 if part else 200
+        part = part or range(entry.size)
+        if request.method == "GET" and len(part) <= RESPONSE_BYTES_MAX:
+            return HttpResponse(status, headers, await self._part(name, site, entry, part))
+        headers.append((b"content-length", b"%d" % len(part)))
         if request.method == "HEAD":
-            return HttpResponse(status, [*headers, (b"content-length", b"%d" % entry.size)])
-        start, end = 0, entry.size
-        if (part := _RANGE.fullmatch(asked.get(b"range", b""))) and asked.get(b"if-range", tag) == tag:
-            start = int(part[1]) if part[1] else max(0, end - int(part[2] or end))
-            end = min(end, start + RESPONSE_BYTES_MAX, int(part[2]) + 1 if part[1] and part[2] else end)
-            if start >= end:
-                return HttpResponse(416, [(b"content-range", b"bytes */%d" % entry.size)])
-            status = 206
-            headers.append((b"content-range", b"bytes %d-%d/%d" % (start, end - 1, entry.size)))
-        if end - start > RESPONSE_BYTES_MAX:
-            raise HttpError(502, "This file is larger than 16 MiB. Ask for it in ranges.")
-        first, offset = divmod(start, site.chunk_bytes)
-        data = await self._read(request.name, entry.chunks[first : -(-end // site.chunk_bytes)])
-        return HttpResponse(status, headers, data[offset : offset + end - start])
+            return HttpResponse(status, headers)
+        starts = range(0, len(part), PIECE_BYTES)
+        first, *rest = (partial(self._part, name, site, entry, part[at : at + PIECE_BYTES]) for at in starts)
+        return HttpResponse(status, headers, await first(), rest)
+
+    async def _part(self, name: str, site: _Site, entry: Entry, part: range) -> bytes:
+        first, offset = divmod(part.start, site.chunk_bytes)
+        data = await self._read(name, entry.chunks[first : -(-part.stop // site.chunk_bytes)])
+        return data[offset : offset + len(part)]
+
+    async def _compressed(self, name: str, entry: Entry, tag: bytes) -> bytes:
+        async with self._lock(key := (name, "gzip", tag)):
+            if not isinstance(data := self._get(key), bytes):
+                data = await asyncio.to_thread(
+                    gzip.compress, await self._read(name, entry.chunks), 6, mtime=0
+                )
+                self._put(key, data, len(data))
+        return data
 
     async def _site(self, name: str, root: BlobId) -> _Site:
         async with self._lock((name,)):
@@ -111,7 +144,12 @@ class Gateway:
         except InvalidFolder as error:
             raise HttpError(502, f"The owner has signed an invalid site: {error}") from None
         public = (entry for entry in folder.entries if entry.path.startswith(FILES))
-        site = _Site(folder.chunk_bytes, {entry.path.removeprefix(FILES): entry for entry in public})
+        files = {entry.path.removeprefix(FILES): entry for entry in public}
+        redirects = files[paths.REDIRECTS].chunks if paths.REDIRECTS in files else ()
+        rules = paths.rules_in(
+            await self._read(name, redirects[: -(-paths.REDIRECTS_BYTES_MAX // folder.chunk_bytes)])
+        )
+        site = _Site(folder.chunk_bytes, files, paths.fallback_of(files, rules))
         self._put((name, "site", root), site, _PARSED_FACTOR * len(manifest))
         return site
 
@@ -139,7 +177,9 @@ class Gateway:
             self._room += self._cache.popitem(last=False)[1][1]
 
 
-@lru_cache(1_024)
-def _content_type(path: str) -> bytes:
-    kind = _TYPES.get(PurePosixPath(path).suffix.lower(), "application/octet-stream")
-    return kind.encode() + (b"; charset=utf-8" if kind.startswith("text/") else b"")
+def _joined(headers: Headers) -> dict[bytes, bytes]:
+    """Return each header's value. A repeated header is one list."""
+    values: dict[bytes, bytes] = {}
+    for name, value in headers:
+        values[name] = values[name] + b"," + value.strip() if name in values else value.strip()
+    return values

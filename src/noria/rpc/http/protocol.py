@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+import httptools
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
@@ -54,7 +55,7 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         """Feed the parser, and close the connection if the request exceeds a size limit."""
         was_in_head = self._in_head
         self._heads_in_data = 0
-        super().data_received(data)
+        self._parse(data)
         if not self._in_head:
             # Count wire bytes too, because the application never sees chunk framing or trailers.
             self._request_bytes += len(data)
@@ -70,8 +71,44 @@ class BoundedHttpProtocol(HttpToolsProtocol):
                 self.transport.write(_TOO_LARGE)
                 self.transport.close()
 
+    def _parse(self, data: bytes | memoryview) -> None:
+        """Replace uvicorn's `data_received`, which loses the body of a request with ``Upgrade: h2c``."""
+        self._unset_keepalive_if_required()
+        try:
+            while data:
+                try:
+                    self.parser.feed_data(data)
+                    return
+                except httptools.HttpParserUpgrade as upgrade:
+                    data = memoryview(data)[upgrade.args[0] :]
+                if not self._declines_upgrade():
+                    if self._should_upgrade():
+                        self.handle_websocket_upgrade()
+                    return
+                self._parse_without_upgrade()
+        except httptools.HttpParserError:
+            self.send_400_response("Invalid HTTP request received.")
+
+    def _declines_upgrade(self) -> bool:
+        parser = self.parser
+        return parser.should_upgrade() and parser.get_method() != b"CONNECT" and not self._should_upgrade()
+
+    def _parse_without_upgrade(self) -> None:
+        """Give the head to a new parser, because the old one takes what follows for another protocol."""
+        line = b"%b %b HTTP/%b" % (
+            self.parser.get_method(),
+            self.url,
+            self.parser.get_http_version().encode(),
+        )
+        headers = [b": ".join(header) for header in self.headers if header[0] != b"upgrade"]
+        self.parser = httptools.HttpRequestParser(self)
+        self.parser.set_dangerous_leniencies(lenient_data_after_close=True)  # As uvicorn does.
+        self.parser.feed_data(b"\r\n".join([line, *headers, b"", b""]))
+
     def on_headers_complete(self) -> None:
         """Start the request."""
+        if self._declines_upgrade():
+            return
         self._in_head = False
         self._heads_in_data += 1
         self._head_bytes = 0
@@ -84,7 +121,8 @@ class BoundedHttpProtocol(HttpToolsProtocol):
     def on_message_complete(self) -> None:
         """Finish the body and expect the next request's headers."""
         self._in_head = True
-        super().on_message_complete()
+        if not self._declines_upgrade():
+            super().on_message_complete()
 
     def is_stuck(self, limit_seconds: float) -> bool:
         """Return whether receiving headers, or flushing a closing connection, has taken too long."""
