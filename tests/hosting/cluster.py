@@ -140,7 +140,8 @@ async def hosting_cluster(
     folder: Path, miners: int = 3, timing: Timing = PATIENT, **fields
 ) -> AsyncIterator[Cluster]:
     """Run a host for each miner. They share one runner."""
-    async with hosting_chain(folder / "chain", miners, **fields) as chain:
+    # At the base fee of a quiet chain, even a test's small payments are worth collecting.
+    async with hosting_chain(folder / "chain", miners, base_fee_per_gas=7, **fields) as chain:
         await chain.advance(int(time.time()) - chain.now())
         cluster = Cluster(folder, chain, Runner(2), timing)
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -11,7 +12,8 @@ from typing import Any, Final
 
 import structlog
 
-from noria.bindings.access import ChainAccess, ChainAccessError, Head
+from noria.bindings.access import CallReverted, ChainAccessError, Head, HistoryAccess
+from noria.bindings.market.views import read_rules
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS, Certificate, InvalidCertificate
@@ -20,7 +22,7 @@ from noria.hosting.host.replica import STORAGE_ERRORS, Replica, Tools
 from noria.hosting.host.server import HostServer
 from noria.hosting.host.store import AppStore, delete_store
 from noria.hosting.hub import calls, views
-from noria.hosting.hub.money import DAY
+from noria.hosting.hub.money import DAY, HOUR
 from noria.hosting.links import Links
 from noria.hosting.messages import MalformedAppMessage, caller_digest
 from noria.hosting.runner import Runner
@@ -28,12 +30,15 @@ from noria.primitives.background import BackgroundTasks, loop_time, stop_tasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_HASH, Hash32
 
-COLLECT_SECONDS: Final = 3_600
+COLLECT_SECONDS: Final = HOUR
+GAS_MARGIN: Final = 2
+"""A payment that can wait must cover its gas this many times."""
 KEEP_SECONDS: Final = 7 * DAY
 CLOSED_KEPT: Final = 16
 """Nobody pays for a closed application, so only the newest ones stay for `KEEP_SECONDS`."""
 CURRENT_SECONDS: Final = 600
 """A host deletes nothing while its node's head is older."""
+DEAR_GAS: Final = "collecting would cost more gas than it pays: wait, or run `noria miner leave-app`"
 
 _log = structlog.get_logger(__name__)
 
@@ -51,7 +56,7 @@ class Host:
         folder: Path,
         key: PrivateKey,
         links: Links,
-        final: ChainAccess,
+        final: HistoryAccess,
         sender: TransactionSender,
         runner: Runner,
         *,
@@ -72,6 +77,10 @@ class Host:
         self._tasks = BackgroundTasks("hosting")
         self._running: dict[Hash32, asyncio.Task[None]] = {}
         self._busy: dict[object, asyncio.Task[None]] = {}
+        self._declined: dict[Hash32, Hash32] = {}
+        """The block in which each application's payment was last not worth its gas. Estimates take time."""
+        self._unpaid: set[Hash32] = set()
+        """The applications whose rent expires, because it does not cover the gas."""
 
     async def run(self) -> None:
         """Step at each new block, and at least each second, until cancelled."""
@@ -101,7 +110,7 @@ class Host:
                 "role": role if replica.is_seated else "former",
                 "writes": confirmed.head.counter if confirmed else 0,
                 "fuel": replica.meter.fuel,
-                "problem": replica.problem or None,
+                "problem": replica.problem or (DEAR_GAS if replica.app.id in self._unpaid else None),
             })  # fmt: skip
         return {"limit": self.limit, "apps": apps, "problem": self.problem or None}
 
@@ -122,13 +131,15 @@ class Host:
     async def _follow(self, app_id: Hash32, head: Head, *, is_seated: bool) -> None:
         app = await views.read_app(self._access, app_id)
         tenure, final = await views.read_tenure(self._access, app_id, self._me), None
+        is_current = head.timestamp > time.time() - CURRENT_SECONDS
         if app is None or tenure is None:
+            await self._let_go(app_id, head, is_current=is_current)
             return
+        self._lost_mark(app_id).unlink(missing_ok=True)
         with suppress(views.NoHosting):
             final = await views.read_app(self._final, app_id)
         replica = self.replicas.get(app_id) or await self._open(app)
         # To a node that replays old blocks, an earlier lease would look like a reset.
-        is_current = head.timestamp > time.time() - CURRENT_SECONDS
         is_known = is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
         is_seated = is_seated and is_known and self._me in app.hosts
         replica.follow(app, final, is_seated=is_seated, has_strangers=self._has_strangers(head.timestamp))
@@ -137,18 +148,71 @@ class Host:
             replica.meter.follow(app.use // 3 // app.price, level // app.price, tenure.fuel, loop_time())
             if app.can_assign(head.number):
                 self._transact(calls.assign_call(app_id), gas=calls.ASSIGN_GAS)
-        if (proof := replica.payable) is not None and head.timestamp < proof.head.time + DAY:
-            has_rent = min(proof.head.time, tenure.left_time) > tenure.rent_until
-            # A bucket refills each second, so use alone must not cause one transaction after another.
-            paid_at = app.seats[tenure.seat].time
-            has_use = replica.meter.fuel > tenure.fuel and paid_at <= tenure.left_time
-            is_last = tenure.left_block and (has_rent or has_use)
-            if is_last or head.timestamp - max(tenure.rent_until, paid_at) >= COLLECT_SECONDS:
-                # The last call has only a few blocks, so it does not wait for an hourly one.
-                call = calls.collect_call(app_id, proof, replica.meter.fuel)
-                self._once((app_id, tenure.left_block), lambda: self._send(call))
+        await self._collect(replica, tenure, head)
         if tenure.left_block and final is not None and is_current:
             self._once(app_id, lambda: self._retire(replica, final, head))
+
+    async def _collect(self, replica: Replica, tenure: views.Tenure, head: Head) -> None:
+        """Collect hourly and after a dismissal, if the payment is worth its gas."""
+        app = replica.app
+        # The last call has only a few blocks, so it does not wait for an hourly one.
+        name = (app.id, tenure.left_block)
+        if name in self._busy or self._declined.get(app.id) == head.hash:
+            return
+        self._unpaid.discard(app.id)
+        proof = replica.payable
+        if proof is None or head.timestamp >= proof.head.time + DAY:
+            return
+        fuel = replica.meter.fuel
+        has_rent = min(proof.head.time, tenure.left_time) > tenure.rent_until
+        # A bucket refills each second, so use alone must not cause one transaction after another.
+        paid_at = app.seats[tenure.seat].time
+        has_use = fuel > tenure.fuel and paid_at <= tenure.left_time
+        is_last = tenure.left_block and (has_rent or has_use)
+        if not is_last and head.timestamp - max(tenure.rent_until, paid_at) < COLLECT_SECONDS:
+            return
+        call = calls.collect_call(app.id, proof, fuel)
+        payment = app.payment(tenure, proof.head.time, fuel, head.timestamp)
+        is_expiring = head.timestamp - tenure.rent_until >= DAY - HOUR
+        margin = 1 if tenure.left_block or is_expiring else GAS_MARGIN
+        # Only an empty escrow ends an application that its owner has left.
+        is_ending = app.state == views.State.OPEN and payment == app.escrow
+        if is_ending or not await self._is_too_dear(call, payment // margin, head):
+            self._once(name, lambda: self._send(call))
+            return
+        self._declined[app.id] = head.hash
+        if payment and is_expiring and not tenure.left_block:
+            self._unpaid.add(app.id)
+
+    async def _is_too_dear(self, call: bytes, payment: int, head: Head) -> bool:
+        """Return whether the call's gas would cost more than the payment less its fee."""
+        try:
+            gas = await self._access.estimate_gas(self._me, HOSTING, call, 0)
+        except CallReverted:
+            return False  # `_send` reports it, and sends nothing.
+        fee = payment * (await read_rules(self._access)).fee_basis_points // 10_000
+        return payment - fee < gas * (head.base_fee + await self._access.tip())
+
+    async def _let_go(self, app_id: Hash32, head: Head, *, is_current: bool) -> None:
+        """Give up an application whose seat a reorganisation has removed, or a syncing node has not reached.
+
+        The seat may return, so the store stays until a block is final that is a week younger than the loss.
+        """
+        if replica := self.replicas.get(app_id):
+            replica.is_seated = False
+        self._unpaid.discard(app_id)
+        mark = self._lost_mark(app_id)
+        if not is_current or not self._path(app_id).exists():
+            return
+        if not mark.exists():
+            mark.touch()
+            os.utime(mark, (head.timestamp, head.timestamp))
+        final = await self._final.block(await self._final.finalised_number())
+        if final is None or final.timestamp < mark.stat().st_mtime + KEEP_SECONDS:
+            return
+        with suppress(views.NoHosting):
+            if await views.read_tenure(self._final, app_id, self._me) is None:
+                await self._delete(app_id, app_id.hex())
 
     async def _open(self, app: views.App) -> Replica:
         store = await asyncio.to_thread(AppStore, self._path(app.id))
@@ -180,13 +244,18 @@ class Host:
                     newer = (each.app.closing_block > final.closing_block for each in self.replicas.values())
                     is_due |= sum(newer) >= CLOSED_KEPT
                 if (is_due or await self._has_successor(replica, final)) and not replica.is_seated:
-                    # A store that is opened again meanwhile would write to a deleted file.
-                    if task := self._running.get(final.id):
-                        await stop_tasks([task])
-                    if final.id not in self.replicas:
-                        delete_store(self._path(final.id))
-                        _log.info("app_deleted", app=final.name)
+                    await self._delete(final.id, final.name)
         await asyncio.sleep(self._tools.timing.silence)
+
+    async def _delete(self, app_id: Hash32, name: str) -> None:
+        if task := self._running.get(app_id):
+            await stop_tasks([task])
+        # A store that is opened again meanwhile would write to a deleted file.
+        if app_id not in self.replicas:
+            self._lost_mark(app_id).unlink(missing_ok=True)
+            delete_store(self._path(app_id))
+            self._declined.pop(app_id, None)
+            _log.info("app_deleted", app=name)
 
     async def _has_successor(self, replica: Replica, final: views.App) -> bool:
         if final.state == views.State.OPEN and len(final.hosts) == SEATS and self._me not in final.hosts:
@@ -218,6 +287,10 @@ class Host:
 
     def _path(self, app: Hash32) -> Path:
         return self._folder / f"{app.hex()}.sqlite"
+
+    def _lost_mark(self, app: Hash32) -> Path:
+        """Return the empty file whose time is that of the first current head without this miner's tenure."""
+        return self._path(app).with_suffix(".lost")
 
     def _report(self, problem: str) -> None:
         if problem != self.problem:
