@@ -53,7 +53,8 @@ async def test_terms_that_cannot_work_are_named_before_any_transaction(chain):
 async def test_two_commands_at_once_lock_one_budget_and_get_it_back(chain):
     leases = [Lease(chain.access, OWNER, "notes") for _ in range(2)]
     before = await chain.access.balance(OWNER.address)
-    await while_mining(chain, *(each.open(BUDGET + n, PRICE, USE, []) for n, each in enumerate(leases)))
+    opening = (each.open(BUDGET + n, PRICE, USE, []) for n, each in enumerate(leases))
+    assert sorted(await while_mining(chain, *opening)) == [False, True]
     first, second = await while_mining(chain, *(each.with_hosts() for each in leases))
     assert (first, len(first.hosts), first.escrow // NOR) == (second, 3, 50)
     [richer] = await while_mining(chain, Lease(chain.access, STRANGER, "notes").top_up(NOR))

@@ -30,9 +30,10 @@ from noria.cli.shared.node_access import JsonOption, NodeOption, address_option,
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.hosting.client.backups import Backup
+from noria.hosting.client.first_version import await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
-from noria.hosting.client.owner import Owner, StartFailed
+from noria.hosting.client.owner import HostsFailed, Owner, StartFailed
 from noria.hosting.client.packing import pack
 from noria.hosting.hub import money
 from noria.hosting.hub.calls import ALLOWED_MAX
@@ -49,6 +50,13 @@ FINALITY_EPOCHS: Final = 4
 """Hosts obey a reset when it is final."""
 
 app = typer.Typer()
+NowOption = Annotated[
+    bool,
+    typer.Option(
+        "--now",
+        help="Do not wait until new hosts are final. A reorganisation can then empty the application.",
+    ),
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +126,7 @@ def deploy(
     terms: Terms,
     env_file: EnvFileOption = None,
     entry: EntryOption = "",
+    at_once: NowOption = False,
     node: NodeOption = None,
     keys: KeyOptions,
     json_output: JsonOption = False,
@@ -125,7 +134,7 @@ def deploy(
     """Have three miners host a web application, or update it.
 
     The hosts can read all its files and data. An update keeps the state, and a repeated command pays nothing
-    twice.
+    twice. Except on a local network, the first version waits until the draw of the hosts is final.
     """
     packed = pack(target, env_file, entry)
     key = keys.key(create=terms.budget is not None)  # Without a budget, it can only update.
@@ -144,9 +153,10 @@ def deploy(
             await try_start(packed, show_log)
             if not old:
                 await now.lease.await_enrolment()
-                await _open(now.lease, *await terms.check(now.lease))
+                await _open(now, *await terms.check(now.lease))
             elif terms != Terms():
                 warn(f"{name} is open, so it keeps its budget and terms: `noria app top-up` adds money")
+            await _await_final_draw(now, at_once)
             await _install(now, packed.version, packed.chunks, packed.settings.kind == "static", json_output)
 
     asyncio.run(run())
@@ -197,6 +207,7 @@ def restore(
     name: NameArgument,
     file: Annotated[Path, typer.Argument(exists=True, dir_okay=False, help="From `noria app backup`.")],
     force: ForceOption = False,
+    at_once: NowOption = False,
     terms: Terms,
     node: NodeOption = None,
     keys: KeyOptions,
@@ -212,7 +223,7 @@ def restore(
     async def run() -> None:
         async with session(name, node, key, pays=True) as now:
             if not (old := await now.lease.find_open()):
-                await _open(now.lease, *await terms.check(now.lease))
+                await _open(now, *await terms.check(now.lease))
             else:
                 allowed = terms.allowed() or old.allowed
                 if terms != Terms(miners=terms.miners):
@@ -222,18 +233,25 @@ def restore(
                 if not (await now.save_first(force)).is_blank or allowed != old.allowed:
                     await now.lease.reset(old, allowed)
                 note("waiting for the new hosts, who begin when their draw is final")
+            await _await_final_draw(now, at_once)
             is_static = Update.decode(backup.certificate.head.roots.update).is_static
             await _install(now, backup.version, backup.chunks, is_static, json_output, backup.state)
 
     asyncio.run(run())
 
 
-async def _open(lease: Lease, budget: int, price: int, use: int, allowed: list[Address]) -> None:
+async def _open(now: Session, budget: int, price: int, use: int, allowed: list[Address]) -> None:
     rent = exact_amount(money.daily_rent(price))
     note(
         f"locking {exact_amount(budget)}: a day costs {rent} of rent, and at most {exact_amount(use)} of use"
     )
-    await lease.open(budget, price, use, allowed)
+    if await now.lease.open(budget, price, use, allowed):
+        await replace_dead_hosts(now.lease, now.links, note)
+
+
+async def _await_final_draw(now: Session, at_once: bool) -> None:
+    if not at_once and not await is_local(now.access):
+        await await_final_draw(now.lease, now.links, now.access, now.access.facts.epoch_seconds, note)
 
 
 async def _install(
@@ -251,6 +269,14 @@ async def _install(
         show_log(str(log).encode())
         raise CommandError(
             "the start-up has failed on the hosts, so the version and the state stay as they were"
+        ) from None
+    except HostsFailed as error:
+        if len((await owner.survey()).answers) > 1:
+            raise
+        name = now.lease.name
+        raise CommandError(
+            f"{error}. Fewer than two hosts answer. If they are gone for good, `noria app restore {name} "
+            f"FILE --force` draws new ones. Without a backup, run `noria app close {name} --force` and deploy"
         ) from None
     if (update := Update.decode(confirmed.head.roots.update)).root != version.id:
         note("the hosts serve these files already")

@@ -19,10 +19,11 @@ from noria.primitives.times import format_time
 from noria.primitives.types import ZERO_HASH, Hash32
 
 UPGRADE_TAG: Final = b"noria/upgrade/1"
+LOCAL_KINDS: Final = (b"noria-devnet", b"noria-dev")
+"""The ``extra_data`` in the genesis of a local network and of a development chain."""
 _SETTINGS: Final = {
     b"noria-group": (GROUP_HUB, GROUP_ORACLE),
-    b"noria-devnet": (LOCAL_HUB, LOCAL_ORACLE),
-    b"noria-dev": (LOCAL_HUB, LOCAL_ORACLE),
+    **dict.fromkeys(LOCAL_KINDS, (LOCAL_HUB, LOCAL_ORACLE)),
 }
 """The settings that a new chain of each kind has, by the ``extra_data`` of its genesis."""
 

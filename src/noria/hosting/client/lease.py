@@ -105,10 +105,10 @@ class Lease:
                 "some gas: send it money, or on a local network run `noria wallet faucet`"
             )
 
-    async def open(self, budget: int, price: int, use: int, allowed: Sequence[Address]) -> None:
-        """Lock the budget, unless another command has just done so."""
+    async def open(self, budget: int, price: int, use: int, allowed: Sequence[Address]) -> bool:
+        """Lock the budget. Return False if another command has just done so."""
         call = calls.open_call(self.name, price, use, allowed)
-        await self._bring_about(call, lambda app: app.state == State.OPEN, budget)
+        return await self._bring_about(call, lambda app: app.state == State.OPEN, budget)
 
     async def reset(self, old: App, allowed: Sequence[Address]) -> None:
         """Dismiss the hosts of `old`."""
@@ -126,6 +126,23 @@ class Lease:
                 calls.assign_call(self._id), lambda app: any(app.lease), gas=calls.ASSIGN_GAS
             )
         return await self.read()
+
+    async def is_final(self, since: App) -> bool:
+        """Return whether the first draw is final, in the history that `since` shows or a later one."""
+        final = await self.access.finalised_number()
+        app = await read_app(self.access, self._id)
+        # A reorganisation can undo an `open` or a `reset` for some blocks, and so show the earlier hosts.
+        if app is None or app.draws < since.draws or not any(app.lease):
+            return False
+        return min(seat.block for seat in app.seats) <= final
+
+    async def await_final(self, since: App) -> None:
+        """Wait without a limit until `is_final`, and repeat a draw that a reorganisation undoes."""
+        while not await self.is_final(since):
+            await self._reach((await self.access.head()).number + 1)
+            app = await read_app(self.access, self._id)
+            if app and not any(app.lease):
+                await self.with_hosts()
 
     async def top_up(self, amount: int) -> App:
         """Add to the escrow of anybody's application."""
@@ -159,14 +176,14 @@ class Lease:
 
     async def _bring_about(
         self, call: bytes, holds: Callable[[App], bool], value: int = 0, gas: int | None = None
-    ) -> None:
-        """Send a call unless its effect holds. A rival's call, or a killed command's, may get there first."""
+    ) -> bool:
+        """Send a call unless its effect holds. Return False if a rival's or a killed command's was first."""
 
         async def is_done() -> bool:
             return bool(await read_app(self.access, self._id)) and holds(await self.read())
 
         if await is_done():
-            return
+            return False
         try:
             await self._sender.send_call(HOSTING, call, value, gas=gas)
         except (CallReverted, TransactionReverted, TransactionRefused) as error:
@@ -174,3 +191,5 @@ class Lease:
                 await self._reach((await self.access.head()).number + RIVAL_BLOCKS)
             if not await is_done():
                 raise LeaseError(f"{error}; `noria app status {self.name}` shows your money") from None
+            return False
+        return True
