@@ -59,7 +59,8 @@ WITHOUT_WALLET = {
     *("enclave check", "enclave build", "enclave list", "enclave verify"),
     *("network status", "network down", "network logs", "network kill-node", "network partition"),
     *("network forget", "network invite", "network serve", "network admit", "network expel"),
-    *("network upgrade", "chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
+    *("network retire", "network upgrade"),
+    *("chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
     *("config show", "evm statetest", "child list", "child add"),
     *("oracle list", "oracle request", "oracle verify", "oracle explain", "oracle new", "oracle try"),
 }

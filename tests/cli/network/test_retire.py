@@ -1,0 +1,83 @@
+"""``noria network retire`` and its neighbours, on a chain in this process."""
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from noria.bindings.members import is_member, read_retired, vouch
+from noria.cli.network import members
+from noria.cli.shared.errors import BadArgument, CommandError
+from noria.execution.spec.forks import FORKS_AT_GENESIS
+from noria.primitives.addresses import checksum_address
+from tests.hosting.chain import BEFORE_REPAIRS, OWNER, STRANGER, hosting_chain, miner_key
+
+pytestmark = pytest.mark.slow
+FOUNDERS = [checksum_address(miner_key(number).address) for number in range(3)]
+GUEST = checksum_address(OWNER.address)
+
+
+@pytest.fixture
+async def chain(tmp_path, request):
+    forks = getattr(request, "param", FORKS_AT_GENESIS)
+    async with hosting_chain(tmp_path / "chain", 3, enrol=False, forks=forks) as running:
+        yield running
+
+
+@pytest.fixture
+async def run(chain, tmp_path, monkeypatch, capsys):
+    """Run a command on the machine of a founder, and return its output."""
+
+    async def run_on(founder, command, *arguments, **options) -> str:
+        monkeypatch.setattr(members, "miner_account", lambda *_: miner_key(founder))
+        await asyncio.to_thread(partial(command, *arguments, **options))
+        return capsys.readouterr().out
+
+    async with chain.server() as server:
+        monkeypatch.setattr(members, "_find_machine", lambda _: members._Machine(tmp_path, server.http_url))
+        monkeypatch.setattr(members, "wallet_address", lambda: None)
+        yield run_on
+
+
+async def test_the_command_lists_who_leaves_and_returns_and_asks_first(chain, run, capsys):
+    for founder, account, yes in (2, OWNER, True), (2, STRANGER, False), (0, STRANGER, True):
+        await vouch(chain.sender(miner_key(founder)), account.address, yes)
+    with pytest.raises(BadArgument, match="add --yes"):
+        await run(0, members.retire, FOUNDERS[2])
+    _, leaving, _, returning, count = capsys.readouterr().out.splitlines()[-5:]
+    assert (leaving.strip(), returning.strip()) == (GUEST, checksum_address(STRANGER.address))
+    assert count.startswith("This is vote 1 of the 2")
+    assert await chain.access.nonce(miner_key(0).address) == 1
+
+    assert "has 1 of the 2 votes" in await run(0, members.retire, FOUNDERS[2], yes=True)
+    assert "has 0 of the 2 votes" in await run(0, members.retire, FOUNDERS[2], withdraw=True)
+    await run(1, members.retire, FOUNDERS[2], yes=True)
+    assert (await run(0, members.retire, FOUNDERS[2], yes=True)).endswith(
+        f"This vote retires {FOUNDERS[2]} for good.\n{FOUNDERS[2]} has retired.\n"
+    )
+    assert [await is_member(chain.access, each.address) for each in (OWNER, STRANGER)] == [False, True]
+    assert "has retired already" in await run(1, members.retire, FOUNDERS[2])
+
+
+async def test_votes_that_cannot_work_are_named_and_not_sent(chain, run):
+    for founder in 0, 1:
+        await run(founder, members.retire, FOUNDERS[founder], yes=True)
+    number = chain.chain.head.number
+    for founder, command, argument, problem in (
+        (2, members.retire, FOUNDERS[2], "the last founder"),
+        (2, members.retire, GUEST, "is no founder"),
+        (2, members.admit, [FOUNDERS[0]], "is a retired founder"),
+        (0, members.admit, [GUEST], "this founder has retired"),
+        (7, members.expel, [GUEST], "joined after the start"),
+    ):
+        with pytest.raises(CommandError, match=problem):
+            await run(founder, command, argument)
+    assert chain.chain.head.number == number
+
+
+@pytest.mark.parametrize("chain", [BEFORE_REPAIRS], indirect=True)
+async def test_without_the_fork_founders_admit_but_cannot_retire(chain, run):
+    with pytest.raises(CommandError, match="lacks the fork repairs: run `noria network upgrade`"):
+        await run(0, members.retire, FOUNDERS[0], yes=True)
+    assert await read_retired(chain.access) is None
+    assert (await run(0, members.admit, [GUEST])).endswith(f"{GUEST} is a member.\n")
