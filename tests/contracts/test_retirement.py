@@ -185,12 +185,14 @@ async def test_any_votes_give_the_members_of_the_model(tmp_path: Path, seed: int
             retiring[target] = retiring[target] | {voter} if yes else retiring[target] - {voter}
             is_due = yes and (voter == target or len(retiring[target] & set(active)) / len(active) > 0.66)
             before = members()
+            expelled = {each for each in accounts[6:] if voters(each, False)}
             effect = await read_effect(group, address(target)) if is_due else None
             assert retire(group, voter, target, yes) == is_due
             if effect:
                 active.remove(target)
                 assert set(effect.leaving) == before - members() - {address(target)}
-                assert set(effect.returning) == members() - before
+                assert set(effect.returning) == {each for each in expelled if not voters(each, False)}
+                assert set(effect.returning) >= members() - before
         answer = await group.call(MEMBERS, Members.encode("members", accounts))
         assert set(Members.decode("members", answer)) == members()
         assert await read_supporters(group, account) == voters(account, True)

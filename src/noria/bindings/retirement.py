@@ -27,8 +27,10 @@ class Effect:
 
     Attributes
     ----------
-    leaving, returning
-        The members that only this founder has admitted, and the admitted accounts that only it has expelled.
+    leaving
+        The members that only this founder has admitted.
+    returning
+        The accounts that only it has expelled. Another founder's yes or invitation then makes them members.
     gap
         Why the lists may be incomplete, or empty.
     """
@@ -54,7 +56,8 @@ async def read_effect(access: ChainAccess, founder: Address, known: Iterable[Add
     if len(accounts) > ACCOUNTS_MAX:
         gap = f"only {ACCOUNTS_MAX:,} of {len(accounts):,} accounts were examined"
     founders = {*(await read_founders(access) or ()), *(await read_retired(access) or ())}
-    leaving, returning = [], []
+    leaving = []
+    returning = []
     for account in islice(accounts, ACCOUNTS_MAX):
         if account in founders:
             continue
@@ -62,7 +65,7 @@ async def read_effect(access: ChainAccess, founder: Address, known: Iterable[Add
         objectors = await read_objectors(access, account)
         if supporters == [founder] and not objectors:
             leaving.append(account)
-        elif supporters and objectors == [founder]:
+        elif objectors == [founder]:
             returning.append(account)
     return Effect(leaving, returning, gap)
 

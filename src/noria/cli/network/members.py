@@ -209,7 +209,7 @@ async def _describe_retirement(
     effect = await read_effect(access, target, machine.known_accounts())
     for heading, accounts in (
         ("Members that lose their membership, until another founder admits them", effect.leaving),
-        ("Expelled accounts that return, unless another founder expels them", effect.returning),
+        ("Expelled accounts that return, with another founder's yes or invitation", effect.returning),
     ):
         say(f"{heading}:" if accounts else f"{heading}: none found.")
         for account in accounts:
