@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from noria._core import Engine
+from noria.bindings.members import read_founders, read_retired
 from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import open_wallet
@@ -18,6 +20,7 @@ from noria.datasets.client.purchases import Purchases
 from noria.datasets.hub.views import read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
+from noria.execution.system_contracts import HOSTING, MEMBERS, PORTAL
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.content import Content
 from noria.hosting.host.events import Record
@@ -30,9 +33,11 @@ from noria.hosting.messages import decode
 from noria.hosting.runner import Runner
 from noria.node.config import load_config
 from noria.node.devnet.layout import load_network
+from noria.node.storage.node_folder import NodeFolder
 from tests.cli.command import noria
 from tests.client.runtime import python_runtime
 from tests.compatibility import stored as reading
+from tests.execution.blocks import extend
 from tests.node.served import served
 
 pytestmark = pytest.mark.slow
@@ -77,6 +82,26 @@ def test_the_whole_chain_is_executed_again(stored):
     height, _, state_root, _ = blocks["blocks"][-1]
     assert [height, state_root] == [state["head"][0], state["head"][2]]
     assert height >= 141
+
+
+async def test_the_fork_repairs_changes_three_contracts_and_none_of_their_records(stored, tmp_path):
+    folder = NodeFolder(shutil.copytree(reading.node_folder(stored).path, tmp_path / "node"))
+    with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
+        old = engine.head
+    run = noria("chain", "upgrade", "--data-dir", folder.path, "--at", str(old.timestamp + 60))
+    assert "the fork repairs" in run.stdout, run.stderr
+    with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
+        access = reading.EngineAccess(engine)
+        app = await read_app(access, app_id("notes"))
+        founders = await read_founders(access)
+        extend(engine, timestamp=old.timestamp + 60)
+        assert await read_app(access, app.id) == app
+        assert await read_founders(access) == founders
+        assert await read_retired(access) == []
+        for address in PORTAL, HOSTING, MEMBERS:
+            before, after = (engine.account(block.hash, address) for block in (old, engine.head))
+            assert (after.storage_root, after.balance) == (before.storage_root, before.balance)
+            assert after.code_hash != before.code_hash
 
 
 def test_jobs_and_receipts_fit_the_chain(stored):

@@ -4,7 +4,7 @@ import re
 import tarfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -37,6 +37,7 @@ def on_free_ports(folder: Path) -> Network:
     for node in network.nodes:
         (network.node_folder(node) / "known-peers").unlink(missing_ok=True)
         text = network.config(node).read_text()
+        text = re.sub(r"(?m)^gateway = \d+", "gateway = 0", text)
         network.config(node).write_text(re.sub(pattern, lambda found: ports[found[1]], text))
     return load_network(folder)
 
@@ -49,7 +50,7 @@ def run(network: Network, *words: str | Path) -> str:
 
 def start_upgraded(network: Network) -> None:
     """Schedule the forks for the middle of a coming epoch, and start the nodes."""
-    assert "paid twice" in run(network, "network", "status", "--dir", network.folder)
+    assert "lacks the fork" in run(network, "network", "status", "--dir", network.folder)
     released = ChainSpec.load(network.spec)
     epoch = released.parameters.epoch_slots * released.parameters.slot_seconds
     seconds = released.timestamp + (int(time.time() - released.timestamp) // epoch + 2) * epoch + epoch // 2
@@ -61,6 +62,29 @@ def start_upgraded(network: Network) -> None:
     run(network, "network", "up", "--dir", network.folder, "--until", "nothing")
 
 
+@contextmanager
+def upgraded_network(archive_path: Path, folder: Path) -> Iterator[Network]:
+    with tarfile.open(archive_path) as archive:
+        archive.extractall(folder, filter="tar")
+    network = on_free_ports(folder / "noria-network")
+    try:
+        start_upgraded(network)
+        yield network
+    finally:
+        stop_nodes(network, network.nodes)
+
+
+def await_final_forks(network: Network) -> None:
+    _, seconds = ChainSpec.load(network.spec).forks[-1]
+
+    def is_final() -> bool:
+        blocks = [call(node, "eth_getBlockByNumber", "finalized", False) for node in network.nodes]
+        return all(int(block["timestamp"], 16) >= seconds for block in blocks)
+
+    wait_for("a final block with the forks", is_final, WAIT_SECONDS, pause=1)
+    assert "lacks the fork" not in run(network, "network", "status", "--dir", network.folder)
+
+
 @pytest.fixture(scope="module")
 def networks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Network]]:
     """The network of each release that is present. They run together, because each waits for minutes."""
@@ -69,15 +93,10 @@ def networks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Net
     with suppress(pytest.skip.Exception):
         archives["0.1.0"] = require_released("state.tar.gz")
     with ExitStack() as stack:
-        networks = {}
-        for release, path in archives.items():
-            folder = tmp_path_factory.mktemp("release")
-            with tarfile.open(path) as archive:
-                archive.extractall(folder, filter="tar")
-            network = networks[release] = on_free_ports(folder / "noria-network")
-            stack.callback(stop_nodes, network, network.nodes)
-            start_upgraded(network)
-        yield networks
+        yield {
+            release: stack.enter_context(upgraded_network(path, tmp_path_factory.mktemp("release")))
+            for release, path in archives.items()
+        }
 
 
 @pytest.mark.parametrize("release", ["0.2.0", "0.1.0"])
@@ -87,17 +106,11 @@ def test_a_stored_network_finalises_and_settles_a_job_with_the_forks(
     if release == "0.1.0":
         require_released("state.tar.gz")
     network = networks[release]
-    _, seconds = ChainSpec.load(network.spec).forks[-1]
 
     def paid_wei() -> int:
         return sum(int(call(node, "noria_earnings", 0)["totals"]["paidWei"]) for node in network.nodes)
 
-    def is_final() -> bool:
-        blocks = [call(node, "eth_getBlockByNumber", "finalized", False) for node in network.nodes]
-        return all(int(block["timestamp"], 16) >= seconds for block in blocks)
-
-    wait_for("a final block with the forks", is_final, WAIT_SECONDS, pause=1)
-    assert "paid twice" not in run(network, "network", "status", "--dir", network.folder)
+    await_final_forks(network)
     before = paid_wei()
     script = file_with(tmp_path / "times.py", "def main(x):\n    return x * 1111\n")
     assert "7777" in run(network, "job", "run", script, "--map", file_with(tmp_path / "seven.jsonl", "7\n"))
@@ -106,3 +119,24 @@ def test_a_stored_network_finalises_and_settles_a_job_with_the_forks(
     assert_no_offences(network)
     stop_nodes(network, network.nodes)
     assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_the_third_network_keeps_its_application_and_retires_a_founder(
+    tmp_path: Path, is_whole: bool
+) -> None:
+    archive = require_released("state-3.tar.gz") if is_whole else Path(__file__).with_name("state-3.tar.xz")
+    python_runtime()
+    with upgraded_network(archive, tmp_path) as network:
+        await_final_forks(network)
+        login = "app", "get", "notes", "/login", "-d", "name=ada&password=secret", "-i"
+        answer = wait_for("the stored user logs in", lambda: run(network, *login), WAIT_SECONDS, pause=3)
+        assert "HTTP/1.1 303" in answer
+        first = network.nodes[0].address
+        assert "has retired." in run(network, "network", "retire", first, "--yes", "--dir", network.folder)
+        assert "is a member" in run(network, "network", "admit", "0x" + "11" * 20, "--dir", network.folder)
+        assert_same_final_history(network.nodes)
+        assert_no_offences(network)
+        stop_nodes(network, network.nodes)
+        assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)

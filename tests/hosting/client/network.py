@@ -52,8 +52,11 @@ class Owner:
 
 
 @contextmanager
-def hosting_network(folder: Path, nodes: int, *, first_hosts: bool) -> Iterator[Owner]:
-    """Run a network whose first node is a gateway, and finalises the chain alone if all others die."""
+def hosting_network(folder: Path, nodes: int, *, first_hosts: bool, **fields) -> Iterator[Owner]:
+    """Run a network whose first node is a gateway, and finalises the chain alone if all others die.
+
+    `fields` change the specification.
+    """
 
     def make() -> Network:
         plan = NetworkPlan(nodes=nodes, units=1, workers=1, parameters=QUICK, gateway=0)
@@ -62,7 +65,7 @@ def hosting_network(folder: Path, nodes: int, *, first_hosts: bool) -> Iterator[
         first, *others = spec.miners
         factor = LEADER_GRANTS * len(others)
         first = replace(first, grant=first.grant * factor, bond=first.bond * factor)
-        network.spec.write_bytes(replace(spec, miners=(first, *others)).to_json())
+        network.spec.write_bytes(replace(spec, miners=(first, *others), **fields).to_json())
         for node in network.nodes[0 if first_hosts else 1 :]:
             with network.config(node).open("a") as config:
                 config.write("hosting = true\n")

@@ -1,5 +1,6 @@
 """The owner's commands, from a killed first deployment to the refund, against real hosts."""
 
+import signal
 import stat
 import subprocess
 import tarfile
@@ -92,3 +93,25 @@ def test_the_life_of_an_application(tmp_path, monkeypatch):
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         with tarfile.open(file) as archive:
             assert archive.extractfile("state/app/book.txt").read() == text
+
+
+def test_in_a_group_the_first_version_waits_for_finality_and_survives_ctrl_c(tmp_path, monkeypatch):
+    python_runtime()
+    monkeypatch.chdir(tmp_path)
+    Path("site").mkdir()
+    Path("site/index.html").write_text("hello")
+    deploy = "deploy", "site", "--budget", "50 NOR", "--name"
+    with hosting_network(tmp_path, 3, first_hosts=True, extra_data=b"noria-group") as owner:
+        with subprocess.Popen(
+            [*NORIA, *owner.words(*deploy, "first")], stderr=subprocess.PIPE, text=True
+        ) as interrupted:
+            try:
+                assert any("until the draw of hosts is final" in line for line in interrupted.stderr)
+            finally:
+                interrupted.send_signal(signal.SIGINT)
+            assert "Traceback" not in interrupted.stderr.read()
+        assert owner.run("app", "get", "first").returncode == 1
+        assert owner.json(*deploy, "first")["version"] == 1
+        assert owner.says("app", "get", "first") == "hello"
+        hasty = owner.run(*deploy, "second", "--now")
+        assert (hasty.returncode, "is final" in hasty.stderr) == (0, False)
