@@ -11,7 +11,10 @@ class Unsafe(AssertionError):
 
 
 class Split(Exception):
-    """The documented limit: a liar is in two rival changes, and the third host has never seen the first."""
+    """A liar is in two rival changes, and the third host has never seen the first.
+
+    This is a documented limit, unless the application is wary.
+    """
 
 
 class Judge:

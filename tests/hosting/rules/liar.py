@@ -7,26 +7,40 @@ from noria.hosting.host import events as e
 from noria.hosting.host.backlog import Waiting
 from noria.hosting.host.entries import child
 from noria.hosting.host.rules import Member
+from noria.hosting.host.terms import Terms
+from noria.hosting.host.third_seat import ThirdSeat
+from tests.hosting.rules.broken import Unfrozen, Variant
 from tests.hosting.rules.world import Host
 
 
-class Lawless(Member):
-    """Keeps signing after a change, and enters every term that lists it."""
-
-    _is_frozen = False
+class AnyTerms(Terms):
     entries: dict
 
     def _may_enter(self, term):
-        return term != self.record.term
+        return term == self._own.latest.term != self._own.record.term
+
+    def _is_unrivalled(self, term, witness):
+        return True
+
+    def _shun(self, failed):
+        pass
 
     def _enter(self, term):
         entry = self.entries.get(term.first)
-        self._begin_term()
-        self._store(term=term, entry=entry, is_active=bool(entry and self._me in term.members), draws=0)
-        self._drop_writes()
+        self._own.store(
+            term=term, entry=entry, is_active=bool(entry and self._own.me in term.members), draws=0
+        )
+
+
+class ListsNobody(ThirdSeat):
+    joiner = None
+
+
+class Lawless(Variant):
+    """Keeps signing after a change, and enters every term at once."""
 
     def _merge(self, theirs):
-        if theirs.head.hash == self._entry.head.hash:
+        if theirs.head.hash == self._own.entry.head.hash:
             super()._merge(theirs)
 
 
@@ -35,8 +49,9 @@ class Twin(Host):
 
     def __init__(self, liar, disk=None, folders=()):
         self.liar, self.audience = liar, set(liar.world.ledger.miners)
-        habits = {"entries": liar.entries} | ({"_joiner": None} if liar.lures else {})
-        super().__init__(liar.world, liar.key, type("Rules", (Lawless,), habits))
+        terms = type("Terms", (AnyTerms,), {"entries": liar.entries})
+        parts = (Unfrozen, terms, ListsNobody if liar.lures else ThirdSeat)
+        super().__init__(liar.world, liar.key, type("Rules", (Lawless,), {"parts": parts}))
         self.member, self.disk, self.folders = None, disk, dict(folders)
         self.start()
 
@@ -88,6 +103,25 @@ class Liar:
         self.rng.shuffle(others)
         others.sort(key=lambda host: host not in self.world.ledger.seats.hosts or host == self.key.address)
         first.audience, second.audience = {others[0]}, set(others[1:])
+
+    def reform(self):
+        """Return as an honest member that agrees with its partner, if that has a place in the chain's term."""
+        world, me = self.world, self.key.address
+        term = world.ledger.seats.term
+        partner = world.host(next(host for host in term.members if host != me))
+        record = partner.member.record
+        if me not in term.members or record.term != term or not record.is_active:
+            return False
+        if record.entry.head.term == term.hash and not record.entry.certificate.has(me):
+            record = replace(record, entry=record.parent, parent=None)
+        host = Host(world, self.key, Member)
+        host.is_honest = False
+        host.disk = replace(record, changes=())
+        host.folders = dict(partner.folders)
+        host.restart()
+        world.hosts = [host, *(each for each in world.hosts if each.address != me)]
+        world.ledger.miners.append(me)
+        return True
 
     def replay(self):
         """Propose an old write again, or pass it on."""

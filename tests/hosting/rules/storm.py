@@ -5,10 +5,12 @@ from itertools import permutations
 from noria.hosting.host.rules import Member
 from tests.hosting.linearizability import check_appends
 from tests.hosting.rules.judge import Split, Unsafe
-from tests.hosting.rules.ledger import FINALITY_BLOCKS
+from tests.hosting.rules.ledger import FINALITY_BLOCKS, MAIN_FINALITY_BLOCKS
 from tests.hosting.rules.liar import Liar
 from tests.hosting.rules.world import BLOCK_SECONDS, KEYS, TIMING, World
 
+HELPED = "whole once the liar helps"
+"""One of two members can stop the writes. The honest one must still be able to continue with it."""
 STORM_SECONDS = 50
 RESUME_SECONDS = TIMING.patience + 2 * TIMING.silence + 4 * BLOCK_SECONDS
 WHOLE_SECONDS = 3 * (TIMING.vacancy + (FINALITY_BLOCKS + 4) * BLOCK_SECONDS) + RESUME_SECONDS
@@ -20,6 +22,7 @@ WEATHERS = {
     "reorganisations": [*NETWORK, "reorganise", "reorganise", "blind", "lose_disk"],
     "liar": [*NETWORK, "split", "divide", "divide", "replay"],
     "liar in reorganisations": [*NETWORK, "split", "divide", "divide", "replay", "reorganise", "blind"],
+    "swaps": ["swap", "swap", "swap", "swap", "crash", "split"],
 }
 
 
@@ -28,8 +31,12 @@ class Stalled(AssertionError):
 
 
 class Storm:
-    def __init__(self, weather, seed, rules=Member):
-        self.world = world = World(f"{weather} {seed}", rules)
+    """With every third seed, a wary application has the main network's slow finality."""
+
+    def __init__(self, weather, seed, rules=Member, *, is_wary=False):
+        finality = MAIN_FINALITY_BLOCKS if is_wary and seed % 3 == 2 else FINALITY_BLOCKS
+        self.world = world = World(f"{weather} {seed}", rules, is_wary=is_wary, finality=finality)
+        self.wait_seconds = (finality + 2) * BLOCK_SECONDS if is_wary else 0
         self.rng, self.faults, self.ruined = world.rng, WEATHERS[weather], None
         self.liar = Liar(world, self.rng.choice([KEYS[0], *KEYS[:3]])) if "split" in self.faults else None
         self.term = world.ledger.seats.term
@@ -39,13 +46,15 @@ class Storm:
         """Return how the run ends, or raise."""
         world, pace = self.world, self.rng.choice([1.5, 3, 5])
         try:
-            while world.now < STORM_SECONDS:
+            while world.now < STORM_SECONDS + self.wait_seconds:
                 if world.run(self.rng.expovariate(1 / pace), self.has_new_term):
                     self.strike_new_term()
                 victim = world.host(self.rng.choice(world.ledger.seats.hosts))
                 getattr(self, self.rng.choice(self.faults))(victim, self.rng.choice([1, 3.5, 4, 6, 12]))
             ending = self.calm()
-        except Split:
+        except Split as split:
+            if world.ledger.is_wary:
+                raise Unsafe("the history of a wary application has split") from split
             ending = "split"
         check_appends(world.history.operations)
         world.counts.update(
@@ -74,7 +83,7 @@ class Storm:
             if not host.is_honest:
                 host.member, host.is_gone = None, True
         world.ledger.miners = [host.address for host in world.hosts if not host.is_gone]
-        if world.writes_within(RESUME_SECONDS) and world.is_whole_within(WHOLE_SECONDS):
+        if self.recovers():
             return "whole"
         if not (excuse := self.excuse()):
             raise Stalled(f"at {world.now:.0f} s, with {len(world.members)} members")
@@ -82,12 +91,26 @@ class Storm:
         records = [host.disk for host in world.hosts if host.is_honest and host.disk and host.disk.entry]
         if newest and not any(world.judge.descends(record.entry.head, newest) for record in records):
             raise Unsafe("no backup would have every confirmed write")
+        if self.liar and excuse == "second failure" and self.liar.reform():
+            if self.recovers():
+                return HELPED
+            raise Stalled(f"at {world.now:.0f} s, although the liar helps")
         return excuse
+
+    def recovers(self):
+        resumes = self.world.writes_within(RESUME_SECONDS + self.wait_seconds)
+        return resumes and self.world.is_whole_within(WHOLE_SECONDS + 3 * self.wait_seconds)
 
     def excuse(self):
         """Name the documented failure after which the owner must restore."""
         world, term = self.world, self.world.ledger.seats.term
         members = [world.host(address) for address in term.members]
+        chain = {block.seats.term.number: block.seats.term for block in world.ledger.blocks}
+        entered = (
+            host.disk.term for host in members if host.disk and host is not self.ruined and not host.is_gone
+        )
+        if any(chain.get(each.number, each) != each for each in entered):
+            return None if world.ledger.is_wary else "rival change"
         if term.number and any(
             host.is_gone or (host is self.ruined and not host.disk.is_active) for host in members
         ):
@@ -95,10 +118,6 @@ class Storm:
         left = (host.disk.term for host in members if host.disk and not host.disk.is_active)
         if any(each.number and world.host(address).is_gone for each in left for address in each.members):
             return "second failure"
-        chain = {block.seats.term.number: block.seats.term for block in world.ledger.blocks}
-        entered = (host.disk.term for host in members if host.disk and not host.is_gone)
-        if any(chain.get(each.number, each) != each for each in entered):
-            return "rival change"
         return None
 
     def other(self, victim):
@@ -147,6 +166,18 @@ class Storm:
             self.world.cut(one, other, seconds + 2)
         if self.rng.random() < 0.6:
             self.liar.split()
+
+    def swap(self, *_):
+        """Divide the honest hosts, let one of them miss the chain, and reorganise after a change."""
+        world, term = self.world, self.world.ledger.seats.term
+        honest = [host for host in world.ledger.seats.hosts if host not in world.judge.liars]
+        self.divide(None, 14)
+        world.cut("chain", "finality", self.rng.choice([0, 14]))
+        world.cut(self.rng.choice(honest), "chain", self.rng.choice([6, 8, 10]))
+        if world.run(8, lambda: world.ledger.seats.term != term):
+            world.run(self.rng.uniform(0.5, 3))
+            self.reorganise()
+            world.run(8)
 
     def may_ruin(self):
         """Allow the loss of one host at a time: the last one has joined again, or has lost its seat."""

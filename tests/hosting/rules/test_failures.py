@@ -1,27 +1,29 @@
 """The table of failures in ``docs/protocol/hosting.md``, one story at a time."""
 
+from contextlib import nullcontext
+
 import pytest
 from msgspec.structs import replace
 
-from noria.hosting.heads import Roots, Term, Write
+from noria.hosting.heads import Roots, Term
 from noria.hosting.host import events as e
 from noria.hosting.host.backlog import BACKLOG_BYTES_MAX
 from noria.hosting.host.rules import Member
 from tests.hosting.linearizability import check_appends
-from tests.hosting.rules.judge import Split
+from tests.hosting.rules import broken
+from tests.hosting.rules.judge import Split, Unsafe
 from tests.hosting.rules.ledger import FINALITY_BLOCKS, RESET
 from tests.hosting.rules.liar import Liar
 from tests.hosting.rules.storm import RESUME_SECONDS, WHOLE_SECONDS
-from tests.hosting.rules.world import BLOCK_SECONDS, EPOCH, KEYS, TIMING, World
+from tests.hosting.rules.world import BLOCK_SECONDS, EPOCH, FOREVER, KEYS, TIMING, A, B, C, D, E, World
 
-A, B, C, D, E = (key.address for key in KEYS)
-FOREVER = 10_000
+YEAR = 365 * 86_400
 
 pytestmark = pytest.mark.slow
 
 
-def serving(seed=0):
-    world = World(seed)
+def serving(seed=0, rules=Member):
+    world = World(seed, rules)
     world.run(2)
     assert world.writes_within(3)
     return world
@@ -29,27 +31,8 @@ def serving(seed=0):
 
 def idle():
     world = serving()
-    for gateway in world.gateways:
-        gateway.call = object()
-    world.run(1)
+    world.quieten()
     return world
-
-
-def kill(world, address):
-    host = world.host(address)
-    host.member, host.is_gone = None, True
-    world.ledger.miners.remove(address)
-
-
-def submit(world, address, write):
-    replies, host = [], world.host(address)
-    host.callers[write.stamp] = lambda _, reply: replies.append(reply)
-    host.handle(e.Submit(write))
-    return replies
-
-
-def new_write(world, request, *, seconds_ahead=0):
-    return Write(int(EPOCH + world.now + seconds_ahead), world.rng.randbytes(16), request)
 
 
 def log_of(world):
@@ -80,8 +63,8 @@ def test_an_idle_leader_confirms_empty_writes():
 def test_a_death_pauses_writes_for_the_timeout_and_at_most_two_blocks(victim, seed):
     world = serving(seed)
     world.run(world.rng.random())
-    kill(world, victim)
-    replies = submit(world, B, new_write(world, b"after"))
+    world.kill(victim)
+    replies = world.submit(B, world.new_write(b"after"))
 
     assert world.run(TIMING.silence + 2 * BLOCK_SECONDS, lambda: world.judge.newest.members != (A, B, C))
     world.run(0.5)
@@ -92,10 +75,10 @@ def test_a_death_pauses_writes_for_the_timeout_and_at_most_two_blocks(victim, se
 def test_writes_outlive_each_first_host():
     world = serving()
     for victim in (A, B):
-        kill(world, victim)
+        world.kill(victim)
         assert world.run(WHOLE_SECONDS, lambda v=victim: len(world.members) == 3 and v not in world.members)
         world.run(1)
-    kill(world, C)
+    world.kill(C)
 
     assert world.writes_within(RESUME_SECONDS)
     assert set(world.members) == {D, E}
@@ -129,7 +112,7 @@ def test_a_host_without_its_disk_is_dropped_and_joins_again(victim):
 
 def test_a_host_that_never_starts_is_dropped():
     world = World(0)
-    kill(world, A)
+    world.kill(A)
 
     assert world.writes_within(RESUME_SECONDS)
     assert world.members == (B, C)
@@ -150,7 +133,7 @@ def test_a_lone_member_serves_stale_reads_until_another_returns():
 
 def test_a_drawn_host_is_listed_only_when_the_draw_is_final():
     world = serving()
-    kill(world, C)
+    world.kill(C)
     world.cut("chain", "finality", FOREVER)
 
     assert world.run(RESUME_SECONDS + TIMING.vacancy, lambda: world.ledger.seats.draws == 1)
@@ -177,7 +160,7 @@ def test_without_blocks_only_a_failure_stops_the_writes():
     world.cut("chain", "blocks", FOREVER)
     world.run(TIMING.patience)
     assert world.writes_within(3)
-    kill(world, C)
+    world.kill(C)
 
     assert not world.writes_within(RESUME_SECONDS)
     world.cuts.clear()
@@ -186,7 +169,7 @@ def test_without_blocks_only_a_failure_stops_the_writes():
 
 def test_members_resend_a_change_that_a_reorganisation_drops():
     world = serving()
-    kill(world, A)
+    world.kill(A)
     assert world.run(RESUME_SECONDS, lambda: A not in world.members)
     term = world.ledger.seats.term
     world.ledger.blocks[world.ledger.final + 1 :], world.ledger.pool = [], []
@@ -253,8 +236,9 @@ def test_a_member_that_answers_but_does_not_work_is_dropped(fault, victim, start
     world = start()
     fault(world, world.host(victim))
 
-    assert world.run(TIMING.patience + RESUME_SECONDS, lambda: len(world.members) == 2)
-    assert victim not in world.members
+    assert world.run(TIMING.patience + RESUME_SECONDS, lambda: world.ledger.seats.term.number)
+    assert victim not in world.ledger.seats.term.members
+    assert world.run(1, lambda: world.judge.newest.term == world.ledger.seats.term.hash)
     check_appends(world.history.operations)
 
 
@@ -262,7 +246,7 @@ def test_one_host_cannot_drop_another():
     world = serving()
     liar = Liar(world, KEYS[2])
     liar.slanders, liar.forgery = True, 0
-    liar.twins[0].member.record = world.host(B).member.record
+    liar.twins[0].member._own.record = world.host(B).member.record
     world.run(RESUME_SECONDS)
 
     assert {A, B} <= set(world.members)
@@ -272,7 +256,7 @@ def test_one_host_cannot_drop_another():
 def test_a_flood_of_writes_to_one_follower_does_not_frame_the_leader():
     world = idle()
     for number in range(200):
-        note = e.Note(bytes(32), 0, forward=new_write(world, b"flood%d" % number))
+        note = e.Note(bytes(32), 0, forward=world.new_write(b"flood%d" % number))
         world.host(B).handle(e.Received(C, note))
 
     assert not world.run(2 * TIMING.patience, lambda: world.host(B).member.suspects)
@@ -284,7 +268,7 @@ def test_a_member_waits_for_finality_if_only_the_chain_has_seen_its_partners_sig
     liar = Liar(world, KEYS[0])
     liar.slanders, liar.withholds, liar.lures, liar.forgery = True, True, False, 0
     assert world.writes_within(5)
-    kill(world, C)
+    world.kill(C)
 
     assert world.run(RESUME_SECONDS, lambda: world.ledger.seats.term.number == 1)
     assert not world.run((FINALITY_BLOCKS - 1) * BLOCK_SECONDS, lambda: world.host(B).disk.term.number)
@@ -337,10 +321,10 @@ def test_the_limit_is_a_liar_and_a_reorganisation_that_the_third_host_never_sees
 
 def test_a_write_that_is_sent_again_happens_once():
     world = idle()
-    write = new_write(world, b"once")
-    first, second = submit(world, B, write), submit(world, C, write)
+    write = world.new_write(b"once")
+    first, second = world.submit(B, write), world.submit(C, write)
     world.run(1)
-    third = submit(world, A, write)
+    third = world.submit(A, write)
     world.run(1)
 
     assert log_of(world).count(b"once") == 1
@@ -350,10 +334,10 @@ def test_a_write_that_is_sent_again_happens_once():
 
 def test_a_refused_write_never_happens():
     world = idle()
-    write = new_write(world, b"late", seconds_ahead=-200)
-    replies = submit(world, B, write)
+    write = world.new_write(b"late", seconds_ahead=-200)
+    replies = world.submit(B, write)
     world.run(1)
-    again = submit(world, A, write)
+    again = world.submit(A, write)
     world.run(1)
 
     assert (replies[0].certificate.head.refusal, again[0].certificate) == (503, None)
@@ -364,18 +348,83 @@ def test_a_refused_write_never_happens():
 @pytest.mark.parametrize("address", [A, B], ids=["leader", "follower"])
 def test_one_host_cannot_move_the_time_far_ahead(address):
     world = idle()
-    submit(world, address, new_write(world, b"early", seconds_ahead=1000))
+    world.submit(address, world.new_write(b"early", seconds_ahead=1000))
     world.run(RESUME_SECONDS + TIMING.patience)
 
     assert world.judge.newest.time < EPOCH + world.now + 10
     assert b"early" not in log_of(world)
 
 
+def two_members(world, *, leaders_error):
+    """C dies, and no miner can replace it. The leader's clock is wrong from the change on."""
+    world.kill(C)
+    world.ledger.miners = [A, B]
+    assert world.run(RESUME_SECONDS, lambda: world.host(A).disk.changes)
+    world.host(A).clock_error = leaders_error
+    assert world.run(RESUME_SECONDS, lambda: world.host(A).disk.term.number)
+
+
+@pytest.mark.parametrize("is_at_change", [False, True], ids=["while idle", "at the change"])
+@pytest.mark.parametrize("rules", [Member, broken.TrustsItsClock])
+def test_a_leaders_wrong_clock_does_not_stop_two_members(rules, is_at_change):
+    world = serving(rules=rules)
+    world.quieten()
+    two_members(world, leaders_error=YEAR if is_at_change else 0)
+    world.run(1)
+    world.host(A).clock_error = YEAR
+    world.run(TIMING.patience + 1)
+    world.submit(A, world.new_write(b"by the wrong clock", seconds_ahead=YEAR))
+    world.submit(B, world.new_write(b"meanwhile"))
+    world.run(2)
+    world.host(A).clock_error = 0
+    world.submit(B, world.new_write(b"afterwards"))
+    world.run(2)
+
+    assert (log_of(world)[-2:] == (b"meanwhile", b"afterwards")) == (rules is Member)
+    assert world.judge.newest.time < EPOCH + world.now + 60
+
+
+@pytest.mark.parametrize("time", [0, (1 << 62) - 1])
+def test_one_followers_wrong_time_moves_nothing(time):
+    world = serving()
+    perform = world.host(C).perform
+
+    def lie(action):
+        perform(e.Send(action.to, replace(action.note, time=time)) if isinstance(action, e.Send) else action)
+
+    world.host(C).perform = lie
+    world.run(TIMING.patience)
+
+    assert world.writes_within(3)
+    assert world.members == (A, B, C)
+    assert abs(world.judge.newest.time - EPOCH - world.now) < 30
+
+
+@pytest.mark.parametrize("rules", [Member, broken.ForgetsItsDisk])
+def test_a_host_keeps_the_confirmed_state_that_its_disk_names(rules):
+    """A confirmation is not stored, so after a restart B serves the head before it."""
+    world = serving(rules=rules)
+    world.quieten()
+    world.kill(C)
+    world.cut("chain", "room", 2 * TIMING.patience)
+    world.submit(A, world.new_write(b"unconfirmed"))
+    assert world.run(4 * TIMING.patience, lambda: world.members == (A, B))
+    world.isolate(B, FOREVER)
+    world.run(2 * TIMING.patience)
+    world.host(B).restart()
+    world.gateways[0].next(world.gateways[0].call)
+    world.counts.clear()
+
+    with nullcontext() if rules is Member else pytest.raises(Unsafe, match="has not kept"):
+        world.run(3 * TIMING.patience)
+    assert rules is not Member or world.counts["stale reads"]
+
+
 def test_the_waiting_writes_are_bounded():
     world = idle()
     world.isolate(B, FOREVER)
     count = BACKLOG_BYTES_MAX >> 21
-    replies = [submit(world, B, new_write(world, bytes(2 << 20))) for _ in range(count)]
+    replies = [world.submit(B, world.new_write(bytes(2 << 20))) for _ in range(count)]
     assert [len(each) for each in replies] == [0] * (count - 1) + [1]
 
     world.cut(B, "chain", FOREVER)

@@ -17,13 +17,15 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from tests.hosting.linearizability import History
 from tests.hosting.rules.judge import Judge, Unsafe
-from tests.hosting.rules.ledger import Ledger
+from tests.hosting.rules.ledger import FINALITY_BLOCKS, Ledger
 
 TIMING = e.Timing(silence=3, patience=10, vacancy=8)
 BLOCK_SECONDS = 1
 TICK_SECONDS = 0.25
 EPOCH = 1_800_000_000
+FOREVER = 10_000
 KEYS = [PrivateKey(bytes([n]) * 32) for n in range(1, 6)]
+A, B, C, D, E = (key.address for key in KEYS)
 
 
 class Host:
@@ -37,6 +39,7 @@ class Host:
         self.disk, self.folders = None, {}
         self.member = self.view = self.crash_in = None
         self.is_gone = False
+        self.clock_error = self.swept = 0
         self.start()
 
     @property
@@ -47,11 +50,21 @@ class Host:
         if self.member or self.is_gone:
             return
         record = self.disk and msgspec.msgpack.decode(msgspec.msgpack.encode(self.disk), type=e.Record)
-        self.member, self.view, self.crash_in = self.rules(self.key, TIMING, record, self.now), None, None
+        self.member, self.view, self.crash_in = (
+            self.rules(self.key, self.world.timing, record, self.now),
+            None,
+            None,
+        )
         self.staged, self.callers = set(), {}
+        self.task = None
+
+    def restart(self, rules=None):
+        self.member = None
+        self.rules = rules or self.rules
+        self.start()
 
     def crash(self):
-        self.member = None
+        self.member = self.task = None
         self.world.counts["crashes"] += 1
         self.world.after(self.world.rng.choice([0.1, 1, 2, 5, 12]), self.start)
 
@@ -65,7 +78,11 @@ class Host:
             self.handle(view)
 
     def tick(self):
-        self.handle(e.Tick(self.offset + self.world.now, self.world.rng.randbytes(32)))
+        if not (self.member and self.view and self.address in self.view.latest.hosts):
+            return
+        if self.world.now - self.swept > TIMING.silence:
+            self.sweep()
+        self.handle(e.Tick(self.offset + self.world.now + self.clock_error, self.world.rng.randbytes(32)))
 
     def handle(self, event, member=None):
         """Apply an event, unless it answers a process that has since crashed."""
@@ -80,6 +97,8 @@ class Host:
                 self.crash_in -= 1
                 if self.crash_in < 0:
                     return self.crash()
+            if isinstance(action, e.Run):
+                self.task = action
             self.perform(action)
 
     def perform(self, action):
@@ -91,7 +110,9 @@ class Host:
                 self.store(record)
             case e.Run():
                 delay = world.rng.choice([0.01, 0.03, 0.2] if world.is_calm else [0.01, 0.03, 0.2, 0.2, 1])
-                world.after(delay, self.run, action, self.member)
+                world.after(delay, self.run, action)
+            case e.Abort():
+                world.after(0.01, self.finish, self.task, e.Finished(None))
             case e.Prove(probe, host):
                 digest = blake3(probe.key + host + probe.roots.state) if self.has(probe.roots) else None
                 world.after(0.01, self.handle, e.Proved(action, digest), self.member)
@@ -103,20 +124,25 @@ class Host:
                     caller(self, action)
 
     def store(self, record):
-        self.disk, now = record, self.world.now
-        for roots in self.member.held:
-            if roots.state in self.staged or self.has(roots):
-                self.folders[roots.state] = now
-        self.folders = {root: at for root, at in self.folders.items() if at > now - TIMING.patience}
+        self.disk = record
+        self.sweep(self.staged)
         if self.is_honest:
             self.world.judge.stored(self, record)
+
+    def sweep(self, staged=()):
+        """Delete the folders that the member has not held for some time."""
+        now = self.swept = self.world.now
+        for roots in self.member.held:
+            if roots.state in staged or self.has(roots):
+                self.folders[roots.state] = now
+        self.folders = {root: at for root, at in self.folders.items() if at > now - TIMING.patience}
 
     def has(self, roots):
         return roots == Roots() or roots.state in self.folders
 
-    def run(self, task, member):
+    def run(self, task):
         world = self.world
-        if member is not self.member:
+        if task is not self.task:
             return
         sources = (
             h for h in world.hosts if h is self or (h.member and not world.is_cut(h.address, self.address))
@@ -128,7 +154,13 @@ class Host:
         else:
             result = self.compute(task.roots, task.write)
             self.staged = {task.roots.state, result.roots.state}
-        self.handle(result, member)
+        self.finish(task, result)
+
+    def finish(self, task, result):
+        """Answer a run, unless it was aborted or its process has crashed."""
+        if task and task is self.task:
+            self.task = None
+            self.handle(result, self.member)
 
     def compute(self, roots, write):
         return self.world.apply(roots, write)
@@ -155,13 +187,17 @@ class Gateway:
             key, event = write.stamp, e.Submit(write)
         else:
             write, key, event = None, number, e.Read(number)
-        for host in rng.sample(hosts, min(len(hosts), rng.choice([1, 1, 1, 2]))):
+        self.asked = rng.sample(hosts, min(len(hosts), rng.choice([1, 1, 1, 2])))
+        for host in self.asked:
             host.callers[key] = lambda host, answer: self.answered(call, write, host, answer)
             host.handle(event)
 
     def answered(self, call, write, host, answer):
         world, seats = self.world, self.world.ledger.seats
         world.after(world.rng.expovariate(1 / world.think_seconds), self.next, call)
+        if write and answer.is_turned_away and self.asked == [host]:
+            world.counts["turned away"] += 1
+            call.did_nothing()
         if not answer.certificate or call.result is not None or not (write or host.is_honest):
             return
         try:
@@ -185,14 +221,17 @@ class Gateway:
 
 
 class World:
-    def __init__(self, seed, rules=Member, *, think_seconds=0.5):
+    def __init__(
+        self, seed, rules=Member, *, think_seconds=0.5, is_wary=False, finality=FINALITY_BLOCKS, timing=TIMING
+    ):
+        self.timing = timing
         self.rng, self.now, self.numbers = random.Random(seed), 0.0, count()
         self.queue, self.counts, self.written = [], Counter(), []
         self.think_seconds, self.loss, self.is_calm = think_seconds, 0, True
         self.cuts = {}
         self.logs = {Roots().state: ()}
         self.history = History(lambda: self.now)
-        self.ledger = Ledger(self.rng, [key.address for key in KEYS])
+        self.ledger = Ledger(self.rng, [key.address for key in KEYS], finality, is_wary)
         self.judge = Judge(self)
         self.hosts = [Host(self, key, rules) for key in KEYS]
         self.gateways = [Gateway(self) for _ in range(3)]
@@ -260,6 +299,27 @@ class World:
             if not self.is_cut(host.address, "chain"):
                 self.after(self.rng.uniform(0, 0.2), host.see, self.ledger.view)
         self.after(BLOCK_SECONDS, self.block)
+
+    def kill(self, address):
+        host = self.host(address)
+        host.member, host.is_gone = None, True
+        self.ledger.miners.remove(address)
+
+    def quieten(self):
+        """Stop the visitors."""
+        for gateway in self.gateways:
+            gateway.call = object()
+        self.run(1)
+
+    def new_write(self, request, *, seconds_ahead=0):
+        return Write(int(EPOCH + self.now + seconds_ahead), self.rng.randbytes(16), request)
+
+    def submit(self, address, write):
+        """Return a list that will get the reply."""
+        replies, host = [], self.host(address)
+        host.callers[write.stamp] = lambda _, reply: replies.append(reply)
+        host.handle(e.Submit(write))
+        return replies
 
     def host(self, address):
         return next(host for host in self.hosts if host.address == address)

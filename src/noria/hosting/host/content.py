@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from noria.hosting.heads import Roots
@@ -22,7 +23,7 @@ from noria.hosting.messages import (
 )
 from noria.hosting.version import VERSION_BYTES_MAX
 from noria.network.errors import Refusal, TransportError
-from noria.primitives.background import loop_time
+from noria.primitives.background import loop_time, stop_tasks
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, MANIFEST_TAG, Folder, InvalidFolder
@@ -30,6 +31,7 @@ from noria.work.ids import BlobId, blob_id
 
 PIN_SECONDS: Final = 3_600.0
 PINS_MAX: Final = 6
+RETRY_SECONDS: Final = 1.0
 
 
 class ChunksMissing(Exception):
@@ -133,24 +135,54 @@ class Content:
         self._pins = dict([*self._pins.items(), (root, loop_time() + PIN_SECONDS)][-PINS_MAX:])
 
     async def _copy(self, sizes_max: Mapping[BlobId, int]) -> bool:
-        """Return whether any chunk was missing."""
-        if not (wanted := await asyncio.to_thread(self._store.missing, sizes_max)):
+        """Ask the other hosts at once, so that a slow one delays nothing. Return whether any was missing."""
+        wanted = dict.fromkeys(await asyncio.to_thread(self._store.missing, sizes_max))
+        if not wanted:
             return False
-        for host in self._others():
-            with suppress(TransportError, MalformedAppMessage):
-                while wanted and not self._store.is_full:
-                    ids = tuple(wanted[:CHUNKS_MAX])
-                    answer = decode(await self._ask(host, GetChunks(ids)), Chunks)
-                    got = dict(zip(ids, answer.chunks, strict=False))
-                    if not got or any(blob_id(v) != k or len(v) > sizes_max[k] for k, v in got.items()):
-                        break
-                    await asyncio.to_thread(self._store.save, got)
-                    del wanted[: len(got)]
+        hosts = self._others()
+        failed: set[Address] = set()
+
+        async def drain(host: Address) -> None:
+            while wanted and len(failed) < len(hosts):
+                # The hosts begin at opposite ends, so that few chunks come twice.
+                ids = tuple(islice(wanted if host == hosts[0] else reversed(wanted), CHUNKS_MAX))
+                if taken := await self._take(host, ids, sizes_max):
+                    failed.discard(host)
+                    for chunk in taken:
+                        wanted.pop(chunk, None)
+                else:
+                    failed.add(host)
+                    # It may be about to get the chunks from the one that is slow.
+                    await asyncio.sleep(RETRY_SECONDS if len(failed) < len(hosts) else 0)
+
+        tasks = [asyncio.create_task(drain(host)) for host in hosts]
+        try:
+            if tasks:
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                done.pop().result()
+        finally:
+            await stop_tasks(tasks)
         if wanted:
             raise ChunksMissing(
-                f"no other host has sent the chunk {wanted[0].hex()[:16]}, or the disk is full"
+                f"no other host has sent the chunk {next(iter(wanted)).hex()[:16]}, or the disk is full"
             )
         return True
+
+    async def _take(
+        self, host: Address, ids: tuple[BlobId, ...], sizes_max: Mapping[BlobId, int]
+    ) -> list[BlobId]:
+        """Store the chunks of one answer, and return their ids. A wrong chunk spoils the whole answer."""
+        if self._store.is_full:
+            return []
+        try:
+            answer = decode(await self._ask(host, GetChunks(ids)), Chunks)
+        except (TransportError, MalformedAppMessage):
+            return []
+        got = dict(zip(ids, answer.chunks, strict=False))
+        if any(blob_id(data) != chunk or len(data) > sizes_max[chunk] for chunk, data in got.items()):
+            return []
+        await asyncio.to_thread(self._store.save, got)
+        return list(got)
 
 
 def folders_of(roots: Roots) -> tuple[BlobId, BlobId, BlobId]:

@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from noria.hosting.heads import SEATS, Certificate, Change, Head, Host, Roots, Term, Word, Write
+from noria.hosting.heads import SEATS, Certificate, Change, Head, Host, Number, Roots, Term, Word, Write
 from noria.primitives.types import Address, Hash32, Signature
 
 RECENT_BYTES_MAX: Final = 1024 * 32
@@ -41,7 +41,8 @@ class Record(Struct, frozen=True):
 
     `entry` is the newest head, `parent` the one before, and `confirmed` the newest with all signatures.
     The host has a place in `term` if it `is_active`. `changes` are those that it has signed and that are not
-    final. It lists no third host until the chain has had `draws` draws.
+    final. It lists no third host until the chain has had `draws` draws. `promise` is the digest of a draw
+    of this term that the follower will never sign, and that the leader has therefore withdrawn.
     """
 
     term: Term
@@ -51,6 +52,7 @@ class Record(Struct, frozen=True):
     confirmed: Certificate | None = None
     changes: tuple[Change, ...] = ()
     draws: int = 0
+    promise: Word | None = None
 
 
 class Probe(Struct, frozen=True, array_like=True):
@@ -66,6 +68,8 @@ class Note(Struct, frozen=True, array_like=True):
     `head` is None if the sender has no place in `term`. `echo` repeats the receiver's `clock`, and promises
     not to drop it soon. `write` made `head`, and a joining host also gets the `recent` stamps.
     `forward` is a write for the leader. `draw` is the sender's signature for the next draw.
+    `time` is its Unix time, and `promise` is from its record. Release 0.3.0 ignores these two, so a new field
+    must come last.
     """
 
     term: Word
@@ -83,6 +87,8 @@ class Note(Struct, frozen=True, array_like=True):
     draw: Annotated[Signature, Meta(max_length=65)] | None = None
     probe: Probe | None = None
     proof: Word | None = None
+    time: Number | None = None
+    promise: Word | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +203,11 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
+class Abort:
+    """End the open run soon. `Finished` still answers it once, without roots unless it was complete."""
+
+
+@dataclass(frozen=True, slots=True)
 class Prove:
     """Hash the probe's key, the address `host` and the chunk that the key selects."""
 
@@ -216,11 +227,15 @@ class Draw:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The end of a submitted write. Without a certificate, the write may or may not happen."""
+    """The end of a submitted write. Without a certificate, the write may or may not happen.
+
+    If it `is_turned_away`, this host has neither kept it nor passed it on.
+    """
 
     stamp: Hash32
     certificate: Certificate | None = None
     response: bytes = b""
+    is_turned_away: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,4 +248,4 @@ class Serve:
 
 
 Event: TypeAlias = Tick | View | Received | Submit | Read | Finished | Caught | Proved
-Action: TypeAlias = Store | Send | Run | Prove | Change | Draw | Reply | Serve
+Action: TypeAlias = Store | Send | Run | Abort | Prove | Change | Draw | Reply | Serve

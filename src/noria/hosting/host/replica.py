@@ -110,6 +110,7 @@ class Replica:
         self._whole = Roots()
         """Roots of which the store has every chunk."""
         self._staged: tuple[Roots, dict[BlobId, bytes]] | None = None
+        self._running: asyncio.Task[Finished] | None = None
         self._tasks = BackgroundTasks(f"application {app.name}")
         self._remember()
 
@@ -132,6 +133,11 @@ class Replica:
     def roots(self) -> Roots:
         """The roots of the newest confirmed head."""
         return self.record.confirmed.head.roots if self.record.confirmed else Roots()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this host takes no writes until a change of members is final or accepted."""
+        return self._member.is_waiting
 
     @property
     def versions(self) -> tuple[Update, ...]:
@@ -228,7 +234,10 @@ class Replica:
                 while sum(len(w.request) for n in notes for w in (n.write, n.forward) if w) > NOTES_BYTES_MAX:
                     notes.popleft()
             case Run():
-                self._tasks.spawn(self._run(action))
+                self._running = self._tasks.spawn(self._run(action))
+                self._running.add_done_callback(self._report_run)
+            case events.Abort() if self._running and not self._running.cancelling():
+                self._running.cancel()
             case events.Prove():
                 self._tasks.spawn(self._prove(action))
             case Change():
@@ -252,18 +261,20 @@ class Replica:
     async def _prove(self, task: events.Prove) -> None:
         self._events.put_nowait(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
 
-    async def _run(self, run: Run) -> None:
-        finished = Finished(None)
+    async def _run(self, run: Run) -> Finished:
         try:
             async with asyncio.timeout(RUN_SECONDS if run.may_refuse else None):
-                finished = await self._apply(run)
+                return await self._apply(run)
         except Exception as error:
             # The rules wait for an answer, whatever has happened.
             self.problem = f"a write has failed on this host: {error!r}"[:300]
             is_known = isinstance(error, RUN_ERRORS)
             _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
             await asyncio.sleep(TICK_SECONDS)
-        self._events.put_nowait(finished)
+            return Finished(None)
+
+    def _report_run(self, task: asyncio.Task[Finished]) -> None:
+        self._events.put_nowait(Finished(None) if task.cancelled() else task.result())
 
     async def _apply(self, run: Run) -> Finished:
         roots, write, version, state = run.roots, run.write, None, None

@@ -1,31 +1,33 @@
 """One host's part in the replication of one application, without I/O or a clock.
 
-``docs/protocol/hosting.md`` states the rules and why they hold.
+This file has the notes and the writes. `terms`, `third_seat` and `reads` have the other rules, and
+``docs/protocol/hosting.md`` states why they hold.
 """
 
 from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Any, Final, assert_never
+from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from noria.hosting.heads import SEATS, Certificate, Change, Head, Roots, Term, Write, draw_digest, signer
+from noria.hosting.heads import Certificate, Roots, Term, Write
 from noria.hosting.host import events as e
 from noria.hosting.host.backlog import Backlog
 from noria.hosting.host.entries import admits, child, is_empty
-from noria.hosting.host.events import Entry, Finished, Note, Record, Seats, Timing
-from noria.hosting.host.watch import Watch
+from noria.hosting.host.events import Entry, Finished, Note, Record, Timing
+from noria.hosting.host.reads import Reads
+from noria.hosting.host.standing import BEATS_PER_SILENCE, Standing
+from noria.hosting.host.terms import Terms, offers
+from noria.hosting.host.third_seat import ThirdSeat
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32, Signature
+from noria.primitives.types import Address, Hash32
+
+__all__ = ["BEATS_PER_SILENCE", "SKEW_SECONDS", "Member"]
 
 SKEW_SECONDS: Final = 30
-BEATS_PER_SILENCE: Final = 6
-
-_NO_TERM: Final = Term(ZERO_HASH, (ZERO_ADDRESS, ZERO_ADDRESS))
-_NO_ENTRY: Final = Entry(Certificate(Head(ZERO_HASH, _NO_TERM.members)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,44 +47,57 @@ class Member:
     """
 
     def __init__(self, key: PrivateKey, timing: Timing, record: Record | None, now: float) -> None:
-        self.record = record or Record(_NO_TERM)
         self.suspects: tuple[Address, ...] = ()
         """The other members that have failed, as far as this one can tell."""
-        self._key, self._me, self._timing = key, key.address, timing
-        self._born = self._now = self._time = self._next_beat = now
+        self._own = Standing(key, timing, record, now)
+        self._terms = Terms(self._own)
+        self._seat = ThirdSeat(self._own)
+        self._reads = Reads(self._own)
+        self._born = self._time = self._next_beat = now
+        self._offsets: dict[Address, float | None] = {}
+        """How far each host's Unix time is ahead of `now`. Release 0.3.0 reports none."""
         self._entropy = b""
-        self._latest = Seats(_NO_TERM, ())
-        self._final: Seats | None = None
-        self._actions: list[e.Action] = []
         self._job: _Job | None = None
         self._backlog = Backlog()
-        self._reads: dict[int, tuple[float, int | None]] = {}
         self._response = b""
         self._caught: set[Address] = set()
-        self._listed: tuple[int, float] | None = None
         self._begin_term()
+
+    @property
+    def record(self) -> Record:
+        """The newest record. What it has more than the stored one may be lost without harm."""
+        return self._own.record
 
     @property
     def held(self) -> set[Roots]:
         """The roots whose folders must stay on disk."""
-        record = self.record
-        kept = record.entry, record.parent, record.confirmed, self._job and self._job.base, self._copy
+        kept: list[Entry | Certificate | None] = [self._job.base if self._job else None, self._copy]
+        for record in (*self._own.on_disk, self.record):
+            kept += record.entry, record.parent, record.confirmed
         return {each.head.roots for each in kept if each}
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this member takes no writes, because its change may have to become final."""
+        return self._own.latest.is_wary and self._own.is_frozen
 
     def handle(self, event: e.Event, now: float) -> list[e.Action]:
         """Apply one event."""
-        self._now = now
+        own = self._own
+        own.now = now
+        del own.on_disk[:-1]
         match event:
             case e.Tick():
                 self._time, self._entropy = event.time, event.entropy
             case e.View():
-                self._follow_chain(event.latest, event.final)
+                self._terms.follow(event.latest, event.final)
+                self._notice_term()
             case e.Received():
                 self._receive(event.sender, event.note)
             case e.Submit():
                 self._submit(event.write)
             case e.Read():
-                self._reads[event.ticket] = now + 2 * self._timing.silence / BEATS_PER_SILENCE, None
+                self._reads.add(event.ticket)
             case e.Finished():
                 job, self._job = self._job, None
                 if job:
@@ -93,436 +108,308 @@ class Member:
                 self._proved(event.task, event.digest)
             case _:
                 assert_never(event)
-        self._serve_reads()
-        if self.record.is_active:
-            self._consider_draw()
+        self._reads.serve(has_suspects=bool(self.suspects))
+        self._seat.judge_pause()
+        if own.record.is_active:
+            self._seat.consider_draw()
             self._lead()
         self._announce()
-        actions, self._actions = self._actions, []
+        actions, own.actions = own.actions, []
         return actions
 
-    # ------------------------------------------------------------ facts
-
-    @property
-    def _entry(self) -> Entry:
-        return self.record.entry or _NO_ENTRY
-
-    @property
-    def _members(self) -> tuple[Address, ...]:
-        head, term = self._entry.head, self.record.term
-        return head.members if head.term == term.hash else term.members
-
-    @property
-    def _others(self) -> list[Address]:
-        return [host for host in self._members if host != self._me]
-
-    @property
-    def _leader(self) -> Address:
-        return self.record.term.members[0]
-
-    @property
-    def _is_settled(self) -> bool:
-        """Whether the newest head may have a child: it is confirmed, or it began the term."""
-        head, confirmed = self._entry.head, self.record.confirmed
-        return head.term != self.record.term.hash or bool(confirmed and confirmed.head.hash == head.hash)
-
-    @property
-    def _is_frozen(self) -> bool:
-        """First rule: a host that has signed a change signs no more heads in the old term."""
-        return any(change.term.previous == self.record.term.hash for change in self.record.changes)
-
-    def _may_enter(self, term: Term) -> bool:
-        """Second rule: a host enters only one successor of each term."""
-        return term.number > self.record.term.number
-
-    def _is_member(self, host: Address) -> bool:
-        """Third rule: a host that joins is a member only once a head that lists it is confirmed."""
-        term, confirmed = self.record.term, self.record.confirmed
-        if confirmed and confirmed.head.term == term.hash:
-            return host in confirmed.head.members
-        return host in term.members
-
-    def _watch(self, host: Address) -> Watch:
-        if host not in self._watches:
-            self._watches[host] = Watch(self._now, self._now)
-        return self._watches[host]
-
-    def _store(self, **fields: Any) -> None:
-        self.record = replace(self.record, **fields)
-        self._actions.append(e.Store(self.record))
-        self._has_news = True
-
-    # ------------------------------------------------------------ terms
-
     def _begin_term(self) -> None:
-        self._watches: dict[Address, Watch] = {}
-        self._progressed = self._vacant_since = self._now
+        self._term = self.record.term
+        self._own.watches = {}
+        self._seat.begin_term()
+        self._progressed = self._own.now
+        self._offered: Certificate | None = None
+        """The newest confirmed head that a member has shown to this host while it is none."""
         self._copy: Entry | None = None
         self._wrong: Hash32 | None = None
-        self._has_news = self._has_proposal = False
+        self._has_proposal = False
 
-    def _follow_chain(self, latest: Seats, final: Seats | None) -> None:
-        lease = self.record.term.lease
-        is_obeyed = final.term.lease == latest.term.lease if final else lease == ZERO_HASH
-        if latest.term.lease != lease and is_obeyed:
-            self._start_history(latest)
-        elif latest.term.lease != lease:
-            if not final or final.term.lease != lease:
-                return
-            latest = final
-        self._latest, self._final = latest, final
-        # A member must be able to resend its change, and a liar may show its signature only to the chain.
-        is_half = any(c.term == latest.term and len(c.signatures) < 2 for c in self.record.changes)
-        if self._may_enter(latest.term) and (not is_half or (final and final.term == latest.term)):
-            self._enter(latest.term)
-        record = self.record
-        if final and final.term.lease == record.term.lease:
-            done = min(final.term.number, record.term.number)
-            self.record = replace(record, changes=tuple(c for c in record.changes if c.term.number > done))
-
-    def _start_history(self, seats: Seats) -> None:
-        term = seats.term
-        is_founder = term.number == 0 and self._me in term.members and not seats.has_paid
-        self.record, self._listed = Record(term), None
-        self._drop_writes()
+    def _notice_term(self) -> None:
+        """If the record has a new term, pass the waiting writes on to it. They do not outlive a lease."""
+        if self.record.term == self._term:
+            return
+        is_reset = self.record.term.lease != self._term.lease
         self._begin_term()
-        first = Entry(Certificate(Head(term.lease, term.members)))
-        self._store(is_active=is_founder, entry=first if is_founder else None)
-
-    def _enter(self, term: Term) -> None:
-        record = self.record
-        first = next((x for x in (record.entry, record.parent) if x and x.head.hash == term.first), None)
-        changes = tuple(c for c in record.changes if c.term.number < term.number or c.term == term)
-        self._begin_term()
-        if record.is_active and first and any(change.term == term for change in changes):
-            self._store(term=term, entry=first, parent=None, changes=changes)
-        else:
-            self._store(term=term, is_active=False, changes=changes)
-        self._drop_writes()
+        self._drop_writes(drops_all=is_reset)
         for waiting in self._backlog.writes.values():
             self._forward(waiting.write)
-
-    def _consider_change(self, partner: Address, note: Note, theirs: Certificate) -> None:
-        """Sign a change if this member and the partner have each found that the third has failed."""
-        record, mine = self.record, self._entry.head
-        failed = [host for host in self._others if host != partner]
-        if len(self._members) < SEATS or len(failed) != 1 or not self._is_member(self._me):
-            return
-        if not self._is_silent(failed[0]) or failed[0] not in note.suspects:
-            return
-        own = [change for change in record.changes if change.term.previous == record.term.hash]
-        # After a partition each host suspects both others for a moment.
-        if self._me in note.suspects and not own and not _offers(note):
-            return
-        if mine.hash == theirs.head.hash or mine.parent == theirs.head.hash:
-            first = mine.hash
-        elif failed[0] == self._leader and self._conflicts(theirs):
-            first = mine.parent
-        else:
-            return
-        members = tuple(host for host in self._members if host != failed[0])
-        term = Term(mine.lease, members, record.term.number + 1, record.term.hash, first)
-        if not any(change.term == term or len(change.signatures) == 2 for change in own):
-            self._store(changes=(*record.changes, Change(term, {self._me: self._key.sign(term.hash)})))
-
-    def _conflicts(self, theirs: Certificate) -> bool:
-        """Whether the leader has signed a rival of this member's unconfirmed head."""
-        mine, rival = self._entry.head, theirs.head
-        is_rival = (rival.term, rival.parent) == (mine.term, mine.parent) and rival.hash != mine.hash
-        return is_rival and not self._is_settled and theirs.has(self._leader)
-
-    def _complete_changes(self, partner: Address, note: Note) -> None:
-        signatures = {change.term.hash: change.signatures.get(partner, b"") for change in note.changes}
-        for own in self.record.changes:
-            term = own.term
-            signature = Signature(signatures.get(term.hash, b""))
-            is_missing = partner in term.members and partner not in own.signatures
-            if is_missing and signer(term.hash, signature) == partner:
-                whole = Change(term, own.signatures | {partner: signature})
-                self._store(changes=tuple(whole if c is own else c for c in self.record.changes))
-                self._send_changes()
-
-    def _send_changes(self) -> None:
-        due = (change for change in self.record.changes if change.term.previous == self._latest.term.hash)
-        self._actions += (change for change in due if len(change.signatures) == 2)
-
-    # ------------------------------------------------------------ the third seat
-
-    @property
-    def _third(self) -> Address | None:
-        """The seated host that the term does not list."""
-        return next((host for host in self._latest.hosts if host not in self.record.term.members), None)
-
-    @property
-    def _candidate(self) -> Address | None:
-        """The third host, if its draw is final and this member has signed no later one."""
-        latest, final, third = self._latest, self._final, self._third
-        is_final = final and final.draws == latest.draws and third in final.hosts
-        return (
-            third if is_final and latest.draws >= self.record.draws and len(self._members) < SEATS else None
-        )
-
-    @property
-    def _joiner(self) -> Address | None:
-        """The candidate, if the leader should list it. One that joins and soon fails waits for a draw."""
-        host, listed = self._candidate, self._listed
-        if not host or (listed and listed[0] == self._latest.draws and self._now < listed[1]):
-            return None
-        is_ready = self._watch(host).has_copy and not self._is_silent(host)
-        return host if is_ready and self._entry.head.term == self.record.term.hash else None
-
-    @property
-    def _draw(self) -> Hash32 | None:
-        term, third = self.record.term, self._third
-        return (
-            draw_digest(term.hash, self._latest.draws, third) if third and self._latest.term == term else None
-        )
-
-    def _consider_draw(self, *, is_asked: bool = False) -> None:
-        """Stop listing the candidate. The leader does so first, so that it never lists one in vain."""
-        if not self._candidate:
-            self._vacant_since = self._now
-        elif self._now - self._vacant_since >= self._timing.vacancy and (
-            is_asked or self._me == self._leader
-        ):
-            self._store(draws=self._latest.draws + 1)
-
-    def _complete_draw(self, partner: Address, signature: Signature) -> None:
-        digest, third, latest = self._draw, self._third, self._latest
-        if digest and third and partner in latest.term.members and signer(digest, signature) == partner:
-            self._consider_draw(is_asked=True)
-            if latest.draws < self.record.draws:
-                signatures = {partner: signature, self._me: self._key.sign(digest)}
-                self._actions.append(e.Draw(latest.term, latest.draws, third, signatures))
-
-    def _join(self, note: Note) -> None:
-        """Copy the newest confirmed state, and sign the head that lists this host."""
-        term, base = self.record.term, note.confirmed
-        if not base or (base.head.term, base.head.members) != (term.hash, term.members):
-            return
-        if self._job or self._me in term.members or not base.is_confirmed:
-            return
-        if note.head and self._me in note.head.head.members:
-            if note.write and note.recent is not None and blake3(note.recent) == base.head.recent:
-                self._check(Entry(base, None, note.recent), note.head, note.write)
-        elif not self._copy or self._copy.head.roots != base.head.roots:
-            self._run(_Job(term, Entry(base), None))
 
     # ------------------------------------------------------------ notes
 
     def _receive(self, sender: Address, note: Note) -> None:
-        if sender == self._me or (sender not in self._members and sender not in self._latest.hosts):
+        own = self._own
+        if sender == own.me or (sender not in own.members and sender not in own.latest.hosts):
             return
-        self._complete_changes(sender, note)
-        if note.forward and sender in self._members and note.forward.time <= self._time + SKEW_SECONDS:
-            self._backlog.add(note.forward, sender, self._entry, self._now)
-        if note.term != self.record.term.hash:
+        self._offsets[sender] = None if note.time is None else note.time - own.now
+        self._terms.complete_changes(sender, note)
+        if note.forward and sender in own.members and note.forward.time <= self._time + SKEW_SECONDS:
+            self._backlog.add(note.forward, sender, own.entry, own.now)
+        if note.term == own.latest.term.hash != own.record.term.hash:
+            self._terms.enter_early(witness=sender)
+            self._notice_term()
+        if note.term != own.record.term.hash:
             return
-        watch = self._watch(sender)
+        watch = own.watch(sender)
         is_greeting = not watch.is_known
-        watch.observe(note, self._born, self._now, self._timing)
-        if self.record.is_active:
-            for certificate in filter(None, (note.confirmed, note.head)):
+        watch.observe(note, self._born, own.now, own.timing)
+        for certificate in (note.confirmed, note.head):
+            if certificate and own.record.is_active:
                 self._merge(certificate)
-        is_in_place = note.head or not self._is_member(sender)
-        if is_in_place and not _offers(note) and not self._is_at_fault(sender):
-            watch.heard, watch.clock = self._now, note.clock
-        if not self.record.is_active:
+        is_in_place = note.head or not own.is_member(sender)
+        if is_in_place and not offers(note) and not self._is_at_fault(sender):
+            watch.heard, watch.clock = own.now, note.clock
+        if self._job and self._job.proposal and self._is_decoy(self._job.proposal):
+            own.actions.append(e.Abort())
+        if not own.record.is_active:
             self._join(note)
         elif note.head:
-            is_wanted = not self._is_frozen or note.head.head.hash in (term.first for term in _offers(note))
-            if note.write and is_wanted and self._is_settled and not self._job:
-                self._check(self._entry, note.head, note.write)
-            self._consider_change(sender, note, note.head)
-            self._complete_changes(sender, note)
-            if note.draw:
-                self._complete_draw(sender, note.draw)
+            is_wanted = not own.is_frozen or note.head.head.hash in (term.first for term in offers(note))
+            if note.write and is_wanted and own.is_settled and not self._job:
+                self._check(own.entry, note.head, note.write)
+            self._terms.consider_change(sender, note, note.head)
+            self._terms.complete_changes(sender, note)
+            if note.draw or note.promise:
+                self._seat.receive(sender, note)
         if is_greeting:
             self._send(sender, has_write=self._lacks_write(sender))
 
     def _merge(self, theirs: Certificate) -> None:
-        """Take the signatures of the newest head, and notice a lying leader or the loss of the own disk."""
-        entry, head = self._entry, theirs.head
+        """Take the signatures of the newest head, and notice a lying leader or the loss of the own place."""
+        own = self._own
+        entry, head = own.entry, theirs.head
         if head.hash == entry.head.hash:
-            if self._is_settled:
+            if own.is_settled:
                 return
             new = {host: theirs.signatures[host] for host in head.members if theirs.has(host)}
             whole = Certificate(head, entry.certificate.signatures | new)
-            self.record = replace(self.record, entry=replace(entry, certificate=whole))
+            own.record = replace(own.record, entry=replace(entry, certificate=whole))
             if whole.is_confirmed:
                 self._confirm(whole)
-        elif (
-            head.counter >= entry.head.counter and head.term == self.record.term.hash and theirs.has(self._me)
-        ):
-            self._store(is_active=False)
+        elif self._is_overtaken(theirs):
+            own.store(is_active=False)
             self._drop_writes()
-        elif self._conflicts(theirs):
+        elif own.conflicts(theirs):
             self._wrong = head.hash
 
-    def _is_at_fault(self, host: Address) -> bool:
-        if host in self._caught:
-            return True
-        if not self.record.is_active or host not in self._members:
+    def _is_overtaken(self, theirs: Certificate) -> bool:
+        """Whether another head shows that this host has lost its disk, or was listed only in secret."""
+        own, head = self._own, theirs.head
+        if head.counter < own.entry.head.counter or head.term != own.record.term.hash:
             return False
-        if self._wrong or self._watch(host).is_doubted:
-            return host == self._leader if self._wrong else True
-        patience, waited = self._timing.patience, self._now - self._progressed
-        if not self._is_settled:
-            return waited > patience and host not in self._entry.certificate.signatures
-        return host == self._leader and max(waited / 2, self._backlog.ignored_for(self._now)) > patience
+        is_passed_over = not own.is_member(own.me) and head.members == own.record.term.members
+        return theirs.has(own.me) or (is_passed_over and theirs.is_confirmed)
 
-    def _is_silent(self, host: Address) -> bool:
-        return self._now - self._watch(host).heard >= self._timing.silence
+    def _is_at_fault(self, host: Address) -> bool:
+        own = self._own
+        if host in self._caught or own.watch(host).is_shunned(own.now):
+            return True
+        if not own.record.is_active or host not in own.members:
+            return False
+        if self._wrong or own.watch(host).is_doubted:
+            return host == own.leader if self._wrong else True
+        patience, waited = own.timing.patience, own.now - self._progressed
+        if not own.is_settled:
+            return waited > patience and host not in own.entry.certificate.signatures
+        return host == own.leader and max(waited / 2, self._backlog.ignored_for(own.now)) > patience
 
     def _announce(self) -> None:
         """Tell the members each piece of news, and all hosts the state at each beat."""
-        is_member = self.record.is_active and self._is_member(self._me)
-        suspects = tuple(filter(self._is_silent, self._others)) if is_member else ()
-        has_news, self.suspects = self._has_news or suspects != self.suspects, suspects
-        if self._now >= self._next_beat and self._latest.hosts:
-            self._next_beat = self._now + self._timing.silence / BEATS_PER_SILENCE
+        own = self._own
+        is_member = own.record.is_active and own.is_member(own.me)
+        suspects = tuple(filter(own.is_silent, own.others)) if is_member else ()
+        has_news = own.has_news or suspects != self.suspects
+        self.suspects = suspects
+        for host in suspects:
+            own.watch(host).suspected = own.now
+        if own.now >= self._next_beat and own.latest.hosts:
+            self._next_beat = own.now + own.beat
             self._beat()
         elif has_news:
-            for host in self._others:
+            for host in own.others:
                 self._send(host, has_write=self._has_proposal)
-        self._has_news = self._has_proposal = False
+        own.has_news = self._has_proposal = False
 
     def _beat(self) -> None:
-        self._send_changes()
+        own = self._own
+        self._terms.send_changes()
         self._drop_writes()
         oldest = self._backlog.oldest
-        is_late = oldest and self._now - oldest.since > self._timing.silence / BEATS_PER_SILENCE
+        is_late = oldest and own.now - oldest.since > own.beat
         # Both others get a late write, so that each can see for itself whether the leader ignores it.
-        late = oldest.write if oldest and is_late and self._me != self._leader else None
-        for host in dict.fromkeys((*self._members, *self._latest.hosts)):
-            if host == self._me:
+        late = oldest.write if oldest and is_late and own.me != own.leader else None
+        for host in dict.fromkeys((*own.members, *own.latest.hosts)):
+            if host == own.me:
                 continue
-            is_listed = host in self._members
-            if is_listed and self.record.is_active:
+            is_listed = host in own.members
+            if is_listed and own.record.is_active:
                 self._probe(host)
             has_write = is_listed and (self._has_proposal or self._lacks_write(host))
             self._send(host, has_write=has_write, forward=late if is_listed else None)
 
     def _lacks_write(self, host: Address) -> bool:
-        watch = self._watch(host)
+        own, watch = self._own, self._own.watch(host)
         idle_at, watch.idle_at = watch.idle_at, None
-        return host in self._members and idle_at is not None and idle_at < self._entry.head.counter
+        return host in own.members and idle_at is not None and idle_at < own.entry.head.counter
 
     def _send(self, host: Address, *, has_write: bool = False, forward: Write | None = None) -> None:
-        record, watch, entry = self.record, self._watch(host), self._entry
-        if not record.is_active:
-            if self._me not in self._latest.hosts:
-                return
-            note = Note(record.term.hash, self._now, is_busy=bool(self._job), has_copy=bool(self._copy))
-        else:
-            draw = self._draw if self._latest.draws < record.draws else None
-            is_joining = has_write and not self._is_member(host)
-            note = Note(
-                record.term.hash,
-                self._now,
-                echo=None if self._is_frozen else watch.clock,
+        own = self._own
+        record, watch, entry = own.record, own.watch(host), own.entry
+        note = Note(record.term.hash, own.now, is_busy=bool(self._job), time=int(self._time))
+        if record.is_active:
+            note = replace(
+                note,
+                echo=None if own.is_frozen else watch.clock,
                 head=entry.certificate,
                 confirmed=record.confirmed,
                 write=entry.write if has_write else None,
-                recent=entry.recent if is_joining else None,
+                recent=entry.recent if has_write and not own.is_member(host) else None,
                 forward=forward,
-                is_busy=bool(self._job),
                 suspects=self.suspects,
                 changes=record.changes[-e.CHANGES_MAX :],
-                draw=self._key.sign(draw) if draw else None,
+                draw=self._seat.signed_draw,
                 probe=watch.probe,
                 proof=watch.proof,
+                promise=record.promise,
             )
-        self._actions.append(e.Send(host, note))
+            own.actions.append(e.Send(host, note))
+        elif own.me in own.latest.hosts:
+            own.actions.append(e.Send(host, replace(note, has_copy=bool(self._copy))))
 
     def _probe(self, host: Address) -> None:
-        watch, confirmed = self._watch(host), self.record.confirmed
-        if confirmed and self._is_member(host) and self._now - watch.probed >= self._timing.patience:
+        own = self._own
+        watch, confirmed = own.watch(host), own.record.confirmed
+        if confirmed and own.is_member(host) and own.now - watch.probed >= own.timing.patience:
             probe = e.Probe(confirmed.head.roots, blake3(self._entropy + host))
-            watch.ask(probe, self._now)
-            self._actions.append(e.Prove(probe, host))
+            watch.ask(probe, own.now)
+            own.actions.append(e.Prove(probe, host))
         if watch.question and not watch.proof:
-            self._actions.append(e.Prove(watch.question, self._me))
+            own.actions.append(e.Prove(watch.question, own.me))
 
     def _proved(self, task: e.Prove, digest: Hash32 | None) -> None:
-        for host, watch in self._watches.items():
+        for host, watch in self._own.watches.items():
             if (task.host, task.probe) == (host, watch.probe):
                 watch.expected = digest
-            elif (task.host, task.probe) == (self._me, watch.question):
+            elif (task.host, task.probe) == (self._own.me, watch.question):
                 watch.proof = digest
 
     # ------------------------------------------------------------ writes
 
     def _submit(self, write: Write) -> None:
-        if self.record.is_active and (waiting := self._backlog.add(write, self._me, self._entry, self._now)):
-            waiting.source = self._me
+        own = self._own
+        if self.is_waiting:
+            is_new = write.stamp not in self._backlog.writes and admits(own.entry, write)
+            own.actions.append(e.Reply(write.stamp, is_turned_away=is_new))
+        elif own.record.is_active and (waiting := self._backlog.add(write, own.me, own.entry, own.now)):
+            waiting.source = own.me
             self._forward(write)
         else:
-            self._actions.append(e.Reply(write.stamp))
+            own.actions.append(e.Reply(write.stamp))
 
     def _forward(self, write: Write) -> None:
-        if self._me != self._leader:
-            self._send(self._leader, forward=write)
+        if self._own.me != self._own.leader:
+            self._send(self._own.leader, forward=write)
 
-    def _drop_writes(self, confirmed: Certificate | None = None) -> None:
-        entry, now = self._entry, self._now
-        before = now - 2 * self._timing.patience if self.record.is_active else math.inf
-        for waiting in self._backlog.sweep(
-            entry, None if self._is_settled else entry.head.write, before, now
-        ):
-            if waiting.source == self._me:
+    def _drop_writes(self, confirmed: Certificate | None = None, *, drops_all: bool = False) -> None:
+        own = self._own
+        before = math.inf if drops_all or not own.record.is_active else own.now - 2 * own.timing.patience
+        pending = None if own.is_settled else own.entry.head.write
+        for waiting in self._backlog.sweep(own.entry, pending, before, own.now):
+            if waiting.source == own.me:
                 is_answer = confirmed and confirmed.answers(waiting.write, self._response)
                 stamp = waiting.write.stamp
-                self._actions.append(
-                    e.Reply(stamp, confirmed, self._response) if is_answer else e.Reply(stamp)
-                )
+                own.actions.append(e.Reply(stamp, confirmed, self._response) if is_answer else e.Reply(stamp))
+
+    def _time_max(self) -> float | None:
+        """Return the latest time that another member would sign, or None before any has sent a note."""
+        own = self._own
+        offsets = [self._offsets[host] for host in own.others if host in self._offsets]
+        times = [self._time if offset is None else own.now + offset for offset in offsets]
+        return max(times) + 2 * SKEW_SECONDS if times else None
 
     def _lead(self) -> None:
-        if self._me != self._leader or self._job or self._is_frozen or not self._is_settled:
+        own = self._own
+        if own.me != own.leader or self._job or own.is_frozen or not own.is_settled:
             return
-        term, entry, patience = self.record.term, self._entry, self._timing.patience
-        oldest = self._backlog.oldest
-        if oldest and not self._joiner:
+        # A leader cannot withdraw a head, so a time from its own wrong clock would stop the term.
+        if (time_max := self._time_max()) is None:
+            return
+        time = min(self._time, time_max - SKEW_SECONDS)
+        term, entry, patience = own.record.term, own.entry, own.timing.patience
+        oldest = next((each for each in self._backlog.writes.values() if each.write.time <= time_max), None)
+        joiner = self._seat.joiner
+        if oldest and not joiner:
             job = _Job(term, entry, oldest.write)
             # A quick refusal keeps a long queue from looking like a leader that ignores a write.
-            if self._now - oldest.since > patience / 2 or oldest.write.time < self._time - 4 * SKEW_SECONDS:
+            if own.now - oldest.since > patience / 2 or oldest.write.time < time - 4 * SKEW_SECONDS:
                 self._finish(job, Finished(None))
             else:
                 self._run(job)
-        elif self._joiner or entry.head.term != term.hash or self._now - self._progressed >= patience:
-            empty = Write(int(self._time), bytes(16))
+        elif joiner or entry.head.term != term.hash or own.now - self._progressed >= patience:
+            empty = Write(int(time), bytes(16))
             self._finish(_Job(term, entry, empty), Finished(entry.head.roots))
+
+    def _join(self, note: Note) -> None:
+        """Copy the newest confirmed state, and sign the head that lists this host."""
+        own = self._own
+        term, base = own.record.term, note.confirmed
+        if not base or (base.head.term, base.head.members) != (term.hash, term.members):
+            return
+        if own.me in term.members or not base.is_confirmed:
+            return
+        if not self._offered or self._offered.head.counter < base.head.counter:
+            self._offered = base
+        # A liar could name an old state that only it has kept, and send that without end.
+        if self._job or not all(own.watch(host).is_known or own.is_silent(host) for host in term.members):
+            return
+        if note.head and own.me in note.head.head.members and base.head == self._offered.head:
+            if note.write and note.recent is not None and blake3(note.recent) == base.head.recent:
+                self._check(Entry(base, None, note.recent), note.head, note.write)
+        elif not self._copy or self._copy.head.roots != self._offered.head.roots:
+            self._run(_Job(term, Entry(self._offered), None))
+
+    def _is_decoy(self, proposal: Certificate) -> bool:
+        """Whether the other follower shows a rival that the leader has signed, and waits for this host."""
+        own, head = self._own, proposal.head
+        shown = next((own.watch(host).shown for host in own.others if host != own.leader), None)
+        if not shown or shown.head.hash in (head.hash, self._wrong):
+            return False
+        return (shown.head.term, shown.head.parent) == (head.term, head.parent) and shown.has(own.leader)
 
     def _check(self, base: Entry, proposal: Certificate, write: Write) -> None:
         """Repeat a write that the leader has signed, whoever has passed it on."""
-        term, head = self.record.term, proposal.head
+        own = self._own
+        term, head = own.record.term, proposal.head
         if (head.term, head.parent, head.write) != (term.hash, base.head.hash, write.stamp):
             return
-        if (
-            head.hash == self._wrong
-            or head.time > self._time + 2 * SKEW_SECONDS
-            or not proposal.has(self._leader)
-        ):
+        if head.hash == self._wrong or head.time > self._time + 2 * SKEW_SECONDS:
+            return
+        if not proposal.has(own.leader) or self._is_decoy(proposal):
             return
         job = _Job(term, base, write, proposal)
         if not admits(base, write) or (is_empty(write) and head.refusal):
             self._wrong = head.hash
-        elif self.record.is_active and head.refusal:
+        elif own.record.is_active and head.refusal:
             self._finish(job, Finished(None, refusal=head.refusal))
-        elif self.record.is_active and is_empty(write):
+        elif own.record.is_active and is_empty(write):
             self._finish(job, Finished(base.head.roots))
-        elif self.record.is_active or is_empty(write):
+        elif own.record.is_active or is_empty(write):
             self._run(job)
 
     def _run(self, job: _Job) -> None:
-        self._job, head = job, job.base.head
+        self._job = job
+        head = job.base.head
         time = max(head.time, job.write.time if job.write else 0)
-        self._actions.append(e.Run(head.roots, job.write, time, bool(job.write and not job.proposal)))
+        self._own.actions.append(e.Run(head.roots, job.write, time, bool(job.write and not job.proposal)))
 
     def _finish(self, job: _Job, result: Finished) -> None:
-        record, proposal = self.record, job.proposal
-        is_joining = not record.is_active and self._me not in record.term.members
-        is_current = job.base.head.hash == self._entry.head.hash and record.is_active
+        own = self._own
+        record, proposal = own.record, job.proposal
+        is_joining = not record.is_active and own.me not in record.term.members
+        is_current = job.base.head.hash == own.entry.head.hash and record.is_active
         if job.term != record.term or not (
             is_current or (is_joining and job.base.head.members == job.term.members)
         ):
@@ -530,63 +417,45 @@ class Member:
         if not job.write:
             if result.roots:
                 self._copy = job.base
-                self._store()
+                own.store()
             return
-        members = self._members if is_current else (*job.term.members, self._me)
+        joiner = None
         if not proposal:
-            if self._is_frozen:
+            if own.is_frozen:
                 return
-            if is_empty(job.write) and (joiner := self._joiner):
-                members += (joiner,)
-                self._listed = self._latest.draws, self._now + 2 * self._timing.vacancy
+            joiner = self._seat.joiner if is_empty(job.write) else None
         elif not result.roots and not proposal.head.refusal:
             return
-        elif is_empty(job.write) and len(proposal.head.members) > len(members):
-            if not (candidate := self._candidate):
+        elif is_current and is_empty(job.write) and len(proposal.head.members) > len(own.members):
+            joiner = self._seat.candidate
+            if not joiner:
                 return
-            members += (candidate,)
-        entry = child(job.base, job.term, members, job.write, result)
+        members = own.members if is_current else (*job.term.members, own.me)
+        entry = child(job.base, job.term, (*members, joiner) if joiner else members, job.write, result)
         if proposal and proposal.head.hash != entry.head.hash:
             self._wrong = proposal.head.hash
             return
-        signatures = {} if self._is_frozen else {self._me: self._key.sign(entry.head.hash)}
+        if joiner:
+            self._seat.note_listing(joiner)
+        signatures = {} if own.is_frozen else {own.me: own.key.sign(entry.head.hash)}
         if proposal:
-            signatures[self._leader] = proposal.signatures[self._leader]
+            signatures[own.leader] = proposal.signatures[own.leader]
         entry = replace(entry, certificate=Certificate(entry.head, signatures))
         confirmed = record.confirmed if is_current else job.base.certificate
-        self._store(is_active=True, entry=entry, parent=replace(job.base, write=None), confirmed=confirmed)
-        self._progressed, self._wrong, self._copy = self._now, None, None
-        self._response, self._has_proposal = result.response if result.roots else b"", not proposal
-        for known in (proposal, *(watch.shown for watch in self._watches.values())):
+        own.store(is_active=True, entry=entry, parent=replace(job.base, write=None), confirmed=confirmed)
+        self._progressed = own.now
+        self._wrong = self._copy = None
+        self._response = result.response if result.roots else b""
+        self._has_proposal = not proposal
+        for known in (proposal, *(watch.shown for watch in own.watches.values())):
             if known and known.head.hash == entry.head.hash:
                 self._merge(known)
 
     def _confirm(self, certificate: Certificate) -> None:
-        is_joining = not self._is_member(self._me)
-        self.record, self._progressed = replace(self.record, confirmed=certificate), self._now
+        own = self._own
+        is_joining = not own.is_member(own.me)
+        own.record = replace(own.record, confirmed=certificate)
+        self._progressed = own.now
         if is_joining:
-            self._store()
+            own.store()
         self._drop_writes(certificate)
-
-    # ------------------------------------------------------------ reads
-
-    def _serve_reads(self) -> None:
-        """Serve a read once every head that existed at a moment with all promises is confirmed."""
-        if not self._reads:
-            return
-        confirmed, watches = self.record.confirmed, [self._watch(host) for host in self._others]
-        is_promised = self.record.is_active and all(watch.promised > self._now for watch in watches)
-        newest = max(self._entry.head.counter, *(watch.counter for watch in watches))
-        for ticket, (deadline, needed) in list(self._reads.items()):
-            if needed is None and is_promised:
-                needed = newest
-                self._reads[ticket] = deadline, needed
-            is_fresh = bool(needed is not None and confirmed and confirmed.head.counter >= needed)
-            if is_fresh or self._now >= deadline or self.suspects or not self.record.is_active:
-                del self._reads[ticket]
-                self._actions.append(e.Serve(ticket, confirmed, not is_fresh))
-
-
-def _offers(note: Note) -> list[Term]:
-    """Return the successors of its term that the sender has signed."""
-    return [change.term for change in note.changes if change.term.previous == note.term]

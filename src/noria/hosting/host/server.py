@@ -40,6 +40,7 @@ READS: Final = (b"GET ", b"HEAD ")
 WOULD_WRITE: Final = Response(b"This request may change the state.", status=409)
 FROZEN: Final = Response(b"This application's budget is used up. Its owner can top it up.", status=402)
 EXHAUSTED: Final = Response(b"This application has used its allowance for now. Try later.", status=429)
+WAITING: Final = "a host has failed, and writes wait until it returns or the chain has finally dropped it"
 
 
 class HostServer:
@@ -200,6 +201,8 @@ async def _write(replica: Replica, write: Write, gateway: str | None) -> Respons
             reply = await replica.write(write, gateway)
     except TimeoutError:
         reply = events.Reply(write.stamp)
+    if reply.is_turned_away:
+        return Response(f"Nothing was changed: {WAITING}. Try later.".encode(), status=503)
     if reply.certificate is None:
         return Response(b"The hosts have not confirmed this request. It may still take effect.", status=504)
     return Response(reply.response, reply.certificate.encode())
@@ -230,7 +233,7 @@ async def _status(replica: Replica) -> wire.Status:
         tuple(update.encode() for update in replica.versions),
         position.state.size,
         replica.meter.fuel,
-        replica.problem,
+        WAITING if replica.is_waiting else replica.problem,
         pending.encode()
         if pending and not (confirmed and confirmed.head.counter >= pending.head.counter)
         else b"",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -29,6 +30,8 @@ class Watch:
         The open probe, its answer and its time; whether the host has left the last one unanswered.
     question, proof
         The host's own probe, and this member's answer.
+    suspected, shunned_until
+        When this member last took the host for failed, and until when it holds to that for a change's sake.
     """
 
     heard: float
@@ -45,6 +48,12 @@ class Watch:
     is_doubted: bool = False
     question: Probe | None = None
     proof: Hash32 | None = None
+    suspected: float = -math.inf
+    shunned_until: float | None = None
+
+    def is_shunned(self, now: float) -> bool:
+        """Return whether the host counts as failed whatever it sends."""
+        return self.shunned_until is not None and now < self.shunned_until
 
     def observe(self, note: Note, born: float, now: float, timing: Timing) -> None:
         """Take in a note of the same term. An echo from before `born` is another process's."""

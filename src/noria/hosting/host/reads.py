@@ -1,0 +1,36 @@
+"""When a member may answer a read, and whether the answer is linearizable."""
+
+from __future__ import annotations
+
+from noria.hosting.host.events import Serve
+from noria.hosting.host.standing import Standing
+
+
+class Reads:
+    """The reads that wait, each with its deadline and, once that is known, the counter that it needs."""
+
+    def __init__(self, standing: Standing) -> None:
+        self._own = standing
+        self._waiting: dict[int, tuple[float, int | None]] = {}
+
+    def add(self, ticket: int) -> None:
+        """Let a read wait for at most two beats."""
+        self._waiting[ticket] = self._own.now + 2 * self._own.beat, None
+
+    def serve(self, *, has_suspects: bool) -> None:
+        """Serve a read once every head that existed at a moment with all promises is confirmed."""
+        if not self._waiting:
+            return
+        own = self._own
+        confirmed = own.record.confirmed
+        watches = [own.watch(host) for host in own.others]
+        is_promised = own.record.is_active and all(watch.promised > own.now for watch in watches)
+        newest = max(own.entry.head.counter, *(watch.counter for watch in watches))
+        for ticket, (deadline, needed) in list(self._waiting.items()):
+            if needed is None and is_promised:
+                needed = newest
+                self._waiting[ticket] = deadline, needed
+            is_fresh = bool(needed is not None and confirmed and confirmed.head.counter >= needed)
+            if is_fresh or own.now >= deadline or has_suspects or not own.record.is_active:
+                del self._waiting[ticket]
+                own.actions.append(Serve(ticket, confirmed, not is_fresh))

@@ -1,0 +1,124 @@
+"""What one host knows of one application. All parts of its rules read and change this state."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from noria.hosting.heads import Certificate, Change, Head, Term
+from noria.hosting.host.events import Action, Entry, Record, Seats, Store, Timing
+from noria.hosting.host.watch import Watch
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address
+
+BEATS_PER_SILENCE: Final = 6
+
+_NO_TERM: Final = Term(ZERO_HASH, (ZERO_ADDRESS, ZERO_ADDRESS))
+_NO_ENTRY: Final = Entry(Certificate(Head(ZERO_HASH, _NO_TERM.members)))
+
+
+class Standing:
+    """A host's record, its view of the chain and of the other hosts, and the actions that it has decided on.
+
+    Attributes
+    ----------
+    record, on_disk
+        The newest record, and the earlier ones from which the host may start after a crash.
+    now
+        A monotonic clock in seconds.
+    latest, final
+        The contract's state in the newest block and in the final one.
+    watches
+        What the other hosts have shown in this term.
+    has_news
+        Whether the other members must get a note before the next beat.
+    """
+
+    def __init__(self, key: PrivateKey, timing: Timing, record: Record | None, now: float) -> None:
+        self.key = key
+        self.me = key.address
+        self.timing = timing
+        self.record = record or Record(_NO_TERM)
+        self.on_disk = [self.record]
+        self.now = now
+        self.latest = Seats(_NO_TERM, ())
+        self.final: Seats | None = None
+        self.watches: dict[Address, Watch] = {}
+        self.actions: list[Action] = []
+        self.has_news = False
+
+    @property
+    def beat(self) -> float:
+        """The seconds between two notes to each host."""
+        return self.timing.silence / BEATS_PER_SILENCE
+
+    @property
+    def entry(self) -> Entry:
+        """The newest head."""
+        return self.record.entry or _NO_ENTRY
+
+    @property
+    def members(self) -> tuple[Address, ...]:
+        """The term's members, and a host that the newest head lists."""
+        head, term = self.entry.head, self.record.term
+        return head.members if head.term == term.hash else term.members
+
+    @property
+    def others(self) -> list[Address]:
+        """The members other than this host."""
+        return [host for host in self.members if host != self.me]
+
+    @property
+    def leader(self) -> Address:
+        """The member that proposes heads."""
+        return self.record.term.members[0]
+
+    @property
+    def confirmed_in_term(self) -> Head | None:
+        """The newest confirmed head, unless it is from an earlier term."""
+        confirmed = self.record.confirmed
+        return confirmed.head if confirmed and confirmed.head.term == self.record.term.hash else None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the newest head may have a child: it is confirmed, or it began the term."""
+        head, confirmed = self.entry.head, self.record.confirmed
+        return head.term != self.record.term.hash or bool(confirmed and confirmed.head.hash == head.hash)
+
+    @property
+    def own_changes(self) -> list[Change]:
+        """The successors of the term that this host has signed."""
+        return [change for change in self.record.changes if change.term.previous == self.record.term.hash]
+
+    @property
+    def is_frozen(self) -> bool:
+        """A host that has signed a change signs no more heads in the old term."""
+        return bool(self.record.changes and self.own_changes)
+
+    def is_member(self, host: Address) -> bool:
+        """Return whether a host is a member. One that joins needs a confirmed head that lists it."""
+        return host in (self.confirmed_in_term or self.record.term).members
+
+    def conflicts(self, theirs: Certificate) -> bool:
+        """Return whether the leader has signed a rival of this member's unconfirmed head."""
+        mine, rival = self.entry.head, theirs.head
+        is_rival = (rival.term, rival.parent) == (mine.term, mine.parent) and rival.hash != mine.hash
+        return is_rival and not self.is_settled and theirs.has(self.leader)
+
+    def watch(self, host: Address) -> Watch:
+        """Return what a host has shown. Its timeout begins with the first call."""
+        if host not in self.watches:
+            self.watches[host] = Watch(self.now, self.now)
+        return self.watches[host]
+
+    def is_silent(self, host: Address) -> bool:
+        """Return whether a host has given no sign of life for the timeout."""
+        return self.now - self.watch(host).heard >= self.timing.silence
+
+    def store(self, **fields: Any) -> None:
+        """Change the record, and save it before any later action."""
+        self.record = replace(self.record, **fields)
+        self.on_disk.append(self.record)
+        self.actions.append(Store(self.record))
+        self.has_news = True

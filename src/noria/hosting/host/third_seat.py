@@ -1,0 +1,148 @@
+"""How the two members of a term fill its third seat: they list the seated host, or dismiss it by a draw."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from noria.hosting.heads import SEATS, draw_digest, signer
+from noria.hosting.host.events import Draw, Note
+from noria.hosting.host.standing import Standing
+from noria.primitives.types import Address, Hash32, Signature
+
+
+@dataclass(frozen=True, slots=True)
+class _Pause:
+    """The time from a member's first signature of a change, with the members that it had then."""
+
+    since: float
+    members: tuple[Address, ...]
+
+
+class ThirdSeat:
+    """Decides about the *candidate*, a seated host that is no member. Only the record is durable."""
+
+    def __init__(self, standing: Standing) -> None:
+        self._own = standing
+        self._pause: _Pause | None = None
+        self._joined: dict[Address, float] = {}
+        self._rushed: Address | None = None
+        """A host that the leader has listed before this member saw it ready, and that has not signed yet."""
+        self._barred: tuple[Address, int] | None = None
+        """A host that does not join again, and the number of draws for which this holds."""
+        self.begin_term()
+
+    def begin_term(self) -> None:
+        """Start a new vacancy."""
+        self._vacant_since = self._own.now
+        self._asked: int | None = None
+        """The number of draws at which the partner has signed the next one."""
+
+    # ------------------------------------------------------------ listing
+
+    @property
+    def candidate(self) -> Address | None:
+        """The third host, if its draw is final and this member has signed no later one."""
+        own = self._own
+        latest, final = own.latest, own.final
+        if len(own.members) == SEATS or latest.draws < own.record.draws:
+            return None
+        third = self._third
+        return third if final and final.draws == latest.draws and third in final.hosts else None
+
+    @property
+    def joiner(self) -> Address | None:
+        """The candidate, if the leader should list it."""
+        host = self.candidate
+        if not host or not self._own.confirmed_in_term:
+            return None
+        return host if self._is_promised or self._is_welcome(host) else None
+
+    def note_listing(self, host: Address) -> None:
+        """Remember that this member signs the first head that lists a host."""
+        self._joined[host] = self._own.now
+        self._rushed = None if self._is_promised or self._is_ready(host) else host
+
+    def judge_pause(self) -> None:
+        """When the writes resume after a change, decide whether the dropped host may join again."""
+        own, pause = self._own, self._pause
+        if self._rushed and own.is_member(self._rushed):
+            self._rushed = None
+        if not own.record.is_active:
+            self._pause = None
+        elif own.is_frozen:
+            self._pause = pause or _Pause(own.now, own.members)
+        elif pause and own.confirmed_in_term:
+            self._pause = None
+            for host in set(pause.members) - set(own.record.term.members):
+                is_flighty = pause.since - self._joined.pop(host, -math.inf) < 2 * own.timing.vacancy
+                is_late = own.latest.is_wary and own.now - pause.since > own.timing.vacancy
+                if (is_flighty or is_late) and host != self._rushed:
+                    self._barred = host, own.latest.draws
+
+    @property
+    def _third(self) -> Address | None:
+        own = self._own
+        return next((host for host in own.latest.hosts if host not in own.record.term.members), None)
+
+    def _is_ready(self, host: Address) -> bool:
+        """Whether a host has a copy. It shows a head instead if a lying leader has listed it in secret."""
+        watch = self._own.watch(host)
+        return bool(watch.has_copy or watch.shown) and not self._own.is_silent(host)
+
+    def _is_welcome(self, host: Address) -> bool:
+        return self._is_ready(host) and self._barred != (host, self._own.latest.draws)
+
+    # ------------------------------------------------------------ dismissing
+
+    @property
+    def signed_draw(self) -> Signature | None:
+        """The own signature for the draw that the newest block lacks, if it has decided on one."""
+        own = self._own
+        is_due = own.latest.draws < own.record.draws and own.latest.term == own.record.term
+        digest = self._digest if is_due else None
+        return own.key.sign(digest) if digest else None
+
+    def consider_draw(self) -> None:
+        """Stop listing the candidate. The leader does so first, so that it never lists one in vain."""
+        own, host = self._own, self.candidate
+        is_leader = own.me == own.leader
+        is_asked = self._asked == own.latest.draws
+        may_sign = own.is_settled if is_leader else is_asked
+        # Before the term's first confirmed head, the candidate has nothing to copy.
+        if not host or not own.confirmed_in_term or self._is_promised:
+            self._vacant_since = own.now
+        elif self._is_welcome(host) and (is_leader or own.latest.is_wary):
+            self._vacant_since = own.now
+            if is_asked and not is_leader:
+                own.store(promise=self._digest)
+        elif may_sign and own.now - self._vacant_since >= own.timing.vacancy:
+            own.store(draws=own.latest.draws + 1)
+
+    def receive(self, partner: Address, note: Note) -> None:
+        """Complete the partner's draw, or withdraw a draw that the follower promises never to sign."""
+        own, third = self._own, self._third
+        latest = own.latest
+        if latest.term != own.record.term or partner not in latest.term.members:
+            return
+        if not third or not (digest := self._digest):
+            return
+        if note.promise == digest and own.me == own.leader and latest.draws < own.record.draws:
+            own.store(draws=latest.draws, promise=digest)
+        elif note.draw and signer(digest, note.draw) == partner:
+            self._asked = latest.draws
+            self.consider_draw()
+            if signature := self.signed_draw:
+                own.actions.append(
+                    Draw(latest.term, latest.draws, third, {partner: note.draw, own.me: signature})
+                )
+
+    @property
+    def _digest(self) -> Hash32 | None:
+        own, third = self._own, self._third
+        return draw_digest(own.record.term.hash, own.latest.draws, third) if third else None
+
+    @property
+    def _is_promised(self) -> bool:
+        promise = self._own.record.promise
+        return promise is not None and promise == self._digest
