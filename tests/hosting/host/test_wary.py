@@ -54,6 +54,7 @@ async def test_an_aborted_run_is_answered_once(tmp_path, has_begun):
         replica = cluster.replica((await cluster.open())[2])
         answers, handle = [], replica._member.handle
         replica._member.handle = lambda event, now: answers.append(event) or handle(event, now)
+        await cluster.until(lambda: answers)
         replica._apply = lambda _: asyncio.Event().wait()
         await replica._perform(events.Run(replica.roots, None, 0))
         if has_begun:

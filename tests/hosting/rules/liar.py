@@ -105,7 +105,7 @@ class Liar:
         first.audience, second.audience = {others[0]}, set(others[1:])
 
     def reform(self):
-        """Return as an honest member that agrees with its partner, if that has a place in the chain's term."""
+        """Return as an honest member that agrees with its partner, if that is active in the chain's term."""
         world, me = self.world, self.key.address
         term = world.ledger.seats.term
         partner = world.host(next(host for host in term.members if host != me))
