@@ -6,65 +6,23 @@ import hashlib
 import json
 import random
 import re
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
-from noria.hosting.client.local import LocalApp, running, try_start
+from noria.hosting.client.local import try_start
 from noria.hosting.client.packing import pack
-from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse
+from noria.hosting.http_messages import HttpError
 from noria.hosting.version import CannotHost
 from tests.client.runtime import python_runtime
+from tests.hosting.visitor import APPS, visiting
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("runtime")]
-APPS = Path(__file__).with_name("apps")
 
 
 @pytest.fixture(scope="module")
 def runtime() -> None:
     python_runtime()
-
-
-@dataclass
-class Visitor:
-    app: LocalApp
-    log: bytearray
-    cookies: dict[bytes, bytes] = field(default_factory=dict)
-
-    async def ask(self, method: str, target: str, headers: Headers = (), body: bytes = b"") -> HttpResponse:
-        headers = [
-            (b"host", b"app.localhost:8000"),
-            *headers,
-            *((b"cookie", c) for c in self.cookies.values()),
-        ]
-        response = await self.app.visit(HttpRequest("app", method, target.encode(), headers, body))
-        for cookie in (value.partition(b";")[0] for name, value in response.headers if name == b"set-cookie"):
-            self.cookies[cookie.partition(b"=")[0]] = cookie
-        return response
-
-    async def text(self, target: str, *headers: tuple[bytes, bytes]) -> str:
-        response = await self.ask("GET", target, list(headers))
-        assert response.status == 200, self.log.decode()
-        return response.body.decode()
-
-    async def json(self, target: str, *headers: tuple[bytes, bytes]) -> Any:
-        return json.loads(await self.text(target, *headers))
-
-    async def post(self, target: str, **form: str) -> int:
-        kind = [(b"content-type", b"application/x-www-form-urlencoded")]
-        return (await self.ask("POST", target, kind, urlencode(form).encode())).status
-
-
-@asynccontextmanager
-async def visiting(target: str | Path, state: Path, env_file: Path | None = None) -> AsyncIterator[Visitor]:
-    log = bytearray()
-    async with running(pack(str(APPS / target), env_file), state, log.extend) as app:
-        yield Visitor(app, log)
 
 
 async def test_flask_registers_a_user_and_keeps_a_post_across_a_restart(tmp_path: Path) -> None:
@@ -112,7 +70,8 @@ async def test_starlette_finishes_its_tasks_and_its_lifespan(tmp_path: Path) -> 
     async with visiting("star.py", tmp_path) as visitor:
         for text in (ways := ["background", "task", "shutdown"]):
             assert await visitor.post("/", text=text) == 200, visitor.log
-        assert await visitor.post("/", text="never") == 500
+        assert await visitor.post("/", text="never") == 200
+        assert b"later() waits over 60 s after the response" in visitor.log
         assert await visitor.json("/") == {"items": ways}
         given = (b"x-forwarded-for", b"192.0.2.1"), (b"x-forwarded-proto", b"https"), *[(b"x-a", b"1")] * 2
         assert await visitor.json("/echo/%C3%A9%20/ü", *given) == ["é /ü", "https", "192.0.2.1", ["1", "1"]]
@@ -186,7 +145,7 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
         await visitor.json("/abandon")
         assert b"without commit()" in visitor.log
         await visitor.json("/memory")
-        assert b"database in memory" in visitor.log
+        assert b"habits.py:memory" in visitor.log
         await visitor.json("/scratch")
         assert b"/tmp/upload is forgotten" in visitor.log
         assert (await visitor.ask("GET", "/thread")).status == 500

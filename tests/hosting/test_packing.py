@@ -151,6 +151,17 @@ def test_sqlalchemy_2_0_travels_without_its_optional_extensions_and_with_its_ent
     assert paths(pack("."), "packages/") == {"sqlalchemy/__init__.py", *about}
 
 
+def test_a_package_that_is_older_than_the_hosts_python_is_mended() -> None:
+    install("typing_extensions", "typing_extensions.py")
+    old = "import typing\nno_type_check_decorator = typing.no_type_check_decorator"
+    write({"app.py": "import typing_extensions", f"{SITE_PACKAGES}/typing_extensions.py": old})
+    packed = pack(".")
+    source = read_file(packed.version, "packages/typing_extensions.py", packed.read)
+    variables = {"typing": object()}
+    exec(source.removeprefix(b"import typing"), variables)
+    assert variables["no_type_check_decorator"] is None
+
+
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.sampled_from([*"\\\n #;[]'\0/.=", "-r", "-e", "#egg=", "requirements.txt", "name"])))
 def test_any_file_of_requirements_is_read(words: list[str]) -> None:

@@ -92,8 +92,8 @@ class Output:
             return state
         return state_of(entries.values(), salt_at(state, clock))
 
-    def outdates(self, start: Output, state: Folder, read: Read) -> bool:
-        """Return whether this run, which led to `state`, changed something that a start-up depends on."""
+    def outdates(self, start: Output, state: Folder, read: Read) -> str | None:
+        """Return a path that a start-up depends on and this run has changed, which led to `state`."""
 
         def is_database(path: str) -> bool:
             # A connection that holds its lock trusts its cached pages.
@@ -109,12 +109,12 @@ class Output:
             if (is_known or posixpath.dirname(path) in start.listed) and not (
                 path.endswith("-journal") and is_database(path.removesuffix("-journal"))
             ):
-                return True
-        return any(
-            (path in start.read or (path in start.seen and path not in start.appended))
-            and not is_database(path.removesuffix("-journal"))
-            for path in (entry.path for entry in self.changed)
-        )
+                return path
+        for path in (entry.path for entry in self.changed):
+            is_known = path in start.read or (path in start.seen and path not in start.appended)
+            if is_known and not is_database(path.removesuffix("-journal")):
+                return path
+        return None
 
 
 def _entry(path: bytes, data: bytes) -> Entry:

@@ -167,7 +167,9 @@ class _Worker(process.Worker):
             state = output.applied(app.version, app.state, clock, is_start=bool(scripts))
         except InvalidFolder as error:
             return failed(Status.OUTPUT_LIMIT, f"the state is full: {error}")
-        is_due = app.start is not None and output.outdates(app.start, state, read)
+        cause = output.outdates(app.start, state, read) if app.start else None
+        is_due = cause is not None
+        log = outcome.log + (_about_restart(cause) if cause else b"")
         if not scripts or request.status == START:
             for data in output.chunks.values():
                 self.channel.send(Frame(channel.OUTPUT, first=data))
@@ -177,7 +179,15 @@ class _Worker(process.Worker):
             output.response, output.chunks = b"", {}
             app.program, app.start, app.size = image, output, image.image_bytes
         manifest, app.state = b"" if state == app.state else state.manifest, state
-        return Frame(channel.DONE, Status.OK, outcome.fuel, is_due, 0, output.response, outcome.log, manifest)
+        return Frame(channel.DONE, Status.OK, outcome.fuel, is_due, 0, output.response, log, manifest)
+
+
+def _about_restart(path: str) -> bytes:
+    """Return the log's line about a repeated start-up. The log is no part of what hosts sign."""
+    if path.startswith("commands/") or path == "commands":
+        return b""
+    what = "data that it loads" if path == "noria-start" else repr(path.removeprefix(versions.FILES))
+    return f"noria: the start-up runs again, because the request has changed {what}\n".encode()
 
 
 def main(images_bytes_max: int) -> None:

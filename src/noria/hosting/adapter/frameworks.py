@@ -1,18 +1,23 @@
 """Finds the application, and does once what its framework would otherwise repeat in every request."""
 
 import mimetypes
+import os
+import sqlite3
 import sys
+import time
 from contextlib import suppress
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
+from . import databases
 from .leftovers import instances
 from .messages import Request
 from .servers import is_asgi, wsgi
 
 NAMES: Final = ("application", "app", "create_app()", "make_app()")
+UNWRITABLE: Final = (sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN)
 LATE_IMPORTS: Final = {
     "encodings": "encodings.ascii encodings.idna encodings.latin_1 _strptime",
     "django": "django.contrib.sessions.serializers django.contrib.messages.storage.fallback "
@@ -76,9 +81,13 @@ def _django(application: Any) -> Any:
     settings = import_module("django.conf").settings
     if settings.DEBUG:
         print("noria: DEBUG is on, so Django shows tracebacks and settings to visitors")
-    if settings.DATABASES["default"].get("ENGINE", "").endswith("sqlite3"):
-        import_module("django.core.management").call_command("migrate", interactive=False, verbosity=0)
-        import_module("django.db").connections.close_all()
+    if settings.is_overridden("TIME_ZONE") and settings.TIME_ZONE and os.environ.get("TZ") == "UTC":
+        # Django does this only for a module of settings, not for `settings.configure`.
+        os.environ["TZ"] = settings.TIME_ZONE
+        time.tzset()
+    with databases.unnoted():
+        _migrate(import_module("django.db").connections)
+    _open_caches(import_module("django.core.cache").caches)
     import_module("django.urls").get_resolver().reverse_dict  # noqa: B018
     import_module(settings.SESSION_ENGINE)
     import_module("django.utils.timezone").get_default_timezone()
@@ -101,6 +110,46 @@ def _django(application: Any) -> Any:
     return (handlers.ASGIStaticFilesHandler if is_asgi(application) else handlers.StaticFilesHandler)(
         application
     )
+
+
+def _migrate(connections: Any) -> None:
+    """Bring each SQLite database up to date."""
+    aliases = [alias for alias in connections if connections.settings[alias]["ENGINE"].endswith("sqlite3")]
+    if has_default := "default" in aliases:
+        aliases.remove("default")
+        _migrate_one("default")
+        # A data migration that names no database would add its rows to this one again.
+        connections["default"].cursor().execute("pragma query_only = 1")
+    for alias in aliases:
+        try:
+            tables = connections[alias].introspection.table_names()
+            if tables and "django_migrations" not in tables:
+                print(f"noria: the database {alias!r} has tables but no migrations, so it stays as it is")
+            else:
+                _migrate_one(alias)
+        except import_module("django.db").OperationalError as error:
+            if getattr(error.__cause__, "sqlite_errorcode", 0) & 255 not in UNWRITABLE:
+                raise
+            print(
+                f"noria: the database {alias!r} is not fully migrated ({error}); it is read-only, or a "
+                "migration writes to the default database and needs using(schema_editor.connection.alias)"
+            )
+    if has_default:
+        connections["default"].cursor().execute("pragma query_only = 0")
+    connections.close_all()
+
+
+def _migrate_one(alias: str) -> None:
+    call_command = import_module("django.core.management").call_command
+    call_command("migrate", database=alias, interactive=False, verbosity=0)
+    call_command("createcachetable", database=alias, verbosity=0)
+
+
+def _open_caches(caches: Any) -> None:
+    """Create the caches in memory now, so that a request's changes to them are noticed."""
+    for alias in caches:
+        if caches.settings[alias]["BACKEND"].endswith("LocMemCache"):
+            caches[alias]
 
 
 def _is_template(name: str) -> bool:

@@ -7,18 +7,24 @@ import os
 import sqlite3
 import sys
 from contextlib import suppress
+from itertools import compress, repeat
 from pathlib import Path
 from typing import Any, Final
 from zipfile import ZipFile
 
+from . import open_files
+from .databases import paths
+
 CLOSABLE: Final = (io.TextIOWrapper, ZipFile, io.BufferedIOBase.__base__, sqlite3.Connection)
 BUFFERS: Final = (io.BufferedWriter, io.BufferedRandom)
 """These close last, because the others write to them."""
+SHELVES: Final = (("shelve", "Shelf"), ("dbm.dumb", "_Database"))
 
 _shared: Final[list[Any]] = []
-_changes_in_memory: Final[dict[sqlite3.Connection, int]] = {}
+_shared_shelves: Final[list[Any]] = []
 _scratch: Final[set[str]] = set()
-_failures: Final[list[BaseException]] = []
+failures: Final[list[BaseException]] = []
+"""The errors of writes that the application has not seen fail."""
 
 
 def end_start_up() -> None:
@@ -28,13 +34,17 @@ def end_start_up() -> None:
         # An unfinished query holds a lock, and a connection with a lock trusts its cached pages.
         with suppress(sqlite3.ProgrammingError):
             cursor.fetchall()
+    _shared_shelves.extend(_shelves())
+    _sync(_shared_shelves)
     for each in _open_things():
         with suppress(ValueError, sqlite3.ProgrammingError):
+            _check_archive(each)
             if isinstance(each, sqlite3.Connection):
                 _check_connection(each)
             elif hasattr(each, "flush"):
                 each.flush()
             _shared.append(each)
+    open_files.end_start_up(_shared + instances(io.FileIO))
     _scratch.update(_scratch_files())
     for path in _scratch:
         if Path(path).read_bytes().startswith(b"SQLite format 3"):
@@ -46,27 +56,25 @@ def end_start_up() -> None:
 def end_request() -> None:
     """Run the exit functions and close everything. Raise the error of a write that has failed."""
     atexit._run_exitfuncs()
+    _sync(_shelves() + _shared_shelves)
     for each in sorted(_open_things() + _shared, key=_rank):
         with suppress(ValueError, sqlite3.ProgrammingError):
             if isinstance(each, sqlite3.Connection):
-                if each.in_transaction and any(Path(f"{path}-journal").exists() for path in _paths(each)):
+                if each.in_transaction and any(Path(f"{path}-journal").exists() for path in paths(each)):
                     print("noria: the request has left a transaction without commit(), so it is rolled back")
-                if each.total_changes > _changes_in_memory.get(each, each.total_changes):
-                    print("noria: changes to a database in memory are forgotten, so keep it in a file")
                 # Closing alone would wait for the connection's unfinished queries.
                 each.rollback()
             each.close()
+    open_files.end_request()
     if forgotten := _scratch_files() - _scratch:
         print(f"noria: {min(forgotten)} is forgotten, like every file in /tmp")
     sys.stderr.flush()
-    if _failures:
-        raise _failures[0]
+    if failures:
+        raise failures[0]
 
 
 def _check_connection(connection: sqlite3.Connection) -> None:
-    if not (paths := _paths(connection)):
-        _changes_in_memory[connection] = connection.total_changes
-    for path in paths:
+    for path in paths(connection):
         is_exclusive = sqlite3.Cursor(connection).execute("pragma locking_mode").fetchall() == [
             ("exclusive",)
         ]
@@ -77,14 +85,35 @@ def _check_connection(connection: sqlite3.Connection) -> None:
             )
 
 
-def _paths(connection: sqlite3.Connection) -> list[str]:
-    # A cursor from the connection itself would use the application's row factory.
-    return [path for *_, path in sqlite3.Cursor(connection).execute("pragma database_list") if path]
+def _check_archive(thing: Any) -> None:
+    """Refuse a compressor that stays open, because each request would end its stream again."""
+    is_stream = type(thing).__name__ in ("GzipFile", "BZ2File", "LZMAFile") and thing.writable()
+    if is_stream or (isinstance(thing, ZipFile) and thing.fp and thing.mode in "wx"):
+        raise RuntimeError(
+            f"the start-up keeps a {type(thing).__name__} open for writing, which requests would corrupt; "
+            "open it in each request"
+        )
+
+
+def _shelves() -> list[Any]:
+    """Return the open shelves, and then the databases below them."""
+    kinds = [getattr(sys.modules.get(module), name, None) for module, name in SHELVES]
+    return [each for kind in kinds if kind for each in instances(kind)]
+
+
+def _sync(shelves: list[Any]) -> None:
+    for shelf in shelves:
+        with suppress(ValueError):
+            shelf.sync()
+        # `dbm.dumb` would write its index again after every request.
+        vars(shelf)["_modified"] = False
 
 
 def instances(kinds: Any) -> list[Any]:
     """Return the objects of these classes that are newer than the image. `isinstance` would wake proxies."""
-    return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+    objects = gc.get_objects()
+    types = list(map(type, objects))
+    return list(compress(objects, map(issubclass, types, repeat(kinds))))
 
 
 def _scratch_files() -> set[str]:
@@ -103,4 +132,4 @@ def _note_failure(unraisable: Any) -> None:
     """Python only prints the errors of exit functions, and of files that nobody has closed."""
     sys.__unraisablehook__(unraisable)
     if isinstance(unraisable.exc_value, OSError | sqlite3.OperationalError):
-        _failures.append(unraisable.exc_value)
+        failures.append(unraisable.exc_value)

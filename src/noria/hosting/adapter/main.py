@@ -10,7 +10,18 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from . import commands, frameworks, leftovers, seeds, stand_ins
+from . import (
+    commands,
+    databases,
+    frameworks,
+    leftovers,
+    local_time,
+    memory,
+    open_files,
+    restarts,
+    seeds,
+    stand_ins,
+)
 from .messages import Request, Response, plain
 from .servers import Asgi, is_asgi, wsgi
 
@@ -26,11 +37,20 @@ def start() -> None:
         os.chdir("/app")
         seeds.install()
         stand_ins.install()
+        local_time.install()
+        databases.install()
         with commands.pending():
+            # A command may have chosen another zone.
+            local_time.tzset()
+            restarts.begin()
             application = frameworks.load(settings["entry"])
             _answer = Asgi(application) if is_asgi(application) else partial(wsgi, application)
             frameworks.warm_up()
             leftovers.end_start_up()
+            restarts.end()
+            memory.end_start_up({"app": application, "the lifespan's state": getattr(_answer, "state", None)})
+            restarts.check_reload()
+            databases.end_start_up()
     except BaseException as error:
         _log(error)
         os._exit(1)
@@ -42,6 +62,8 @@ def serve() -> None:
     """Answer the request on stdin. Exit with 1, which discards all changes, if a write has failed."""
     seeds.renew()
     vars(tempfile)["_name_sequence"] = None
+    restarts.begin_request()
+    open_files.begin_request()
     try:
         request = Request(b"".join(iter(lambda: os.read(0, 1 << 16), b"")))
     except ValueError:
@@ -53,9 +75,11 @@ def serve() -> None:
             _log(error)
             output = plain(500).encode(request.method)
     try:
+        variables = memory.changes(everywhere=bool(restarts.changed_tables()))
         if isinstance(_answer, Asgi):
             _answer.shut_down()
         leftovers.end_request()
+        restarts.end_request(variables)
         os.write(1, output)
     except BaseException as error:
         _log(error)

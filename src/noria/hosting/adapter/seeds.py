@@ -2,22 +2,11 @@
 
 import os
 import random
-import sqlite3
-from functools import partial
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
 _unseeded: Final = WeakValueDictionary[int, random.Random]()
 _seed: Final = random.Random.seed
-
-
-class Connection(sqlite3.Connection):
-    """SQLite seeds its own generator once, and Python cannot reset it."""
-
-    def __init__(self, *positional: Any, **named: Any) -> None:
-        super().__init__(*positional, **named)
-        self.create_function("random", 0, lambda: max(int.from_bytes(os.urandom(8), signed=True), 1 - 2**63))
-        self.create_function("randomblob", 1, lambda size: os.urandom(max(int(size or 0), 1)))
 
 
 def install() -> None:
@@ -31,9 +20,12 @@ def install() -> None:
 
     random.seed()
     random.Random.seed = seed  # type: ignore[method-assign]
-    connect = partial(sqlite3.connect, factory=Connection)
-    for module in (sqlite3, sqlite3.dbapi2):
-        vars(module).update(Connection=Connection, connect=connect)
+
+
+def is_seeded(generator: random.Random) -> bool:
+    """Return whether a generator gives the same numbers in each request."""
+    is_renewed = id(generator) in _unseeded or generator is vars(random)["_inst"]
+    return not (is_renewed or isinstance(generator, random.SystemRandom))
 
 
 def renew() -> None:

@@ -1,17 +1,18 @@
 """Calls a WSGI or an ASGI application with one request."""
 
 import asyncio
+import errno
 import inspect
 import io
+import sqlite3
 import sys
 import traceback
-from typing import Any, Final
+from contextlib import suppress
+from typing import Any
 from urllib.parse import unquote_to_bytes
 
+from . import leftovers, pauses
 from .messages import PHRASES, Request, Response
-
-TASK_SECONDS: Final = 60
-"""How long a request's tasks may sleep after its response. Sleeping takes no real time."""
 
 
 def wsgi(application: Any, request: Request) -> Response:
@@ -52,8 +53,28 @@ def wsgi(application: Any, request: Request) -> Response:
         response.parts.extend(parts)
     finally:
         if hasattr(parts, "close"):
-            parts.close()
+            _close(parts)
     return response
+
+
+def _close(parts: Any) -> None:
+    """Run what follows a response. As on a server, its failure no longer changes the response."""
+    pauses.begin()
+    try:
+        with suppress(pauses.TooLate):
+            parts.close()
+    except Exception as error:
+        _log_late(error)
+    pauses.reset()
+
+
+def _log_late(error: BaseException) -> None:
+    """Log an error that follows the response. If it shows that the state is full, the request is undone."""
+    traceback.print_exception(error)
+    for each in (error, error.__cause__):
+        code = getattr(each, "sqlite_errorcode", None)
+        if each and (code == sqlite3.SQLITE_FULL or getattr(each, "errno", None) == errno.ENOSPC):
+            leftovers.failures.append(each)
 
 
 def is_asgi(application: Any) -> bool:
@@ -66,7 +87,8 @@ class Asgi:
 
     def __init__(self, application: Any) -> None:
         self._application, self._loop = application, asyncio.new_event_loop()
-        self._state: dict[str, Any] = {}
+        self._loop.set_exception_handler(_log_unhandled)
+        self.state: dict[str, Any] = {}
         self._events: asyncio.Queue[Any] = asyncio.Queue()
         self._replies: asyncio.Queue[Any] = asyncio.Queue()
         self._lifespan = self._loop.create_task(self._live())
@@ -77,16 +99,37 @@ class Asgi:
 
     def __call__(self, request: Request) -> Response:
         """Answer a request, and finish the tasks that it has started."""
-        response = self._loop.run_until_complete(self._answer(request))
-        deadline = self._loop.time() + TASK_SECONDS
-        while tasks := asyncio.all_tasks(self._loop) - self._tasks:
-            if self._loop.time() >= deadline:
-                raise TimeoutError(f"the request has left a task that does not end: {tasks.pop()}")
-            self._loop.run_until_complete(asyncio.wait(tasks, timeout=deadline - self._loop.time()))
+        response = Response()
+        ended = self._loop.create_future()
+        main = self._loop.create_task(self._answer(request, response, ended))
+        self._loop.run_until_complete(asyncio.wait([main, ended], return_when=asyncio.FIRST_COMPLETED))
+        if not ended.done():
+            main.result()
+            raise RuntimeError("the application returned without completing its response")
+        self._finish({main})
+        pauses.reset()
         # Sleeping lets every task that is ready, such as the reader of a queue, run until it waits again.
         if self._tasks - {self._lifespan}:
             self._loop.run_until_complete(asyncio.sleep(1e-6))
         return response
+
+    def _finish(self, tasks: set[asyncio.Task[Any]]) -> None:
+        """Run what follows a response. As on a server, its failure no longer changes the response."""
+        began = self._loop.time()
+        while tasks := tasks | asyncio.all_tasks(self._loop) - self._tasks:
+            seconds = began + pauses.SECONDS_MAX - self._loop.time()
+            if seconds <= 0:
+                for task in sorted(map(_describe, tasks)):
+                    pauses.warn_of_dropped(task)
+                return
+            waiting = asyncio.wait(tasks, timeout=seconds + 1e-6, return_when=asyncio.FIRST_COMPLETED)
+            done, tasks = self._loop.run_until_complete(waiting)
+            for each in done:
+                # Python would report an error that nobody has asked for only when it frees the task.
+                if each._log_traceback and isinstance(error := each.exception(), Exception):
+                    _log_late(error)
+                if self._loop.time() - began > pauses.SECONDS_NOTICED:
+                    pauses.warn_of_early(_describe(each))
 
     def shut_down(self) -> None:
         """End the lifespan, or raise `RuntimeError`."""
@@ -100,7 +143,7 @@ class Asgi:
             raise RuntimeError(f"the lifespan's {event} failed: {reply.get('message', '')}")
 
     async def _live(self) -> None:
-        scope = {"type": "lifespan", "asgi": {"version": "3.0"}, "state": self._state}
+        scope = {"type": "lifespan", "asgi": {"version": "3.0"}, "state": self.state}
         try:
             await self._application(scope, self._events.get, self._replies.put)
         except Exception:
@@ -109,14 +152,13 @@ class Asgi:
                 self._replies.put_nowait({"type": "lifespan.failed", "message": traceback.format_exc()})
         self._replies.put_nowait({"type": "lifespan.ended"})
 
-    async def _answer(self, request: Request) -> Response:
-        response, ended = Response(), asyncio.Event()
+    async def _answer(self, request: Request, response: Response, ended: asyncio.Future[None]) -> None:
         unread = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive() -> dict[str, Any]:
             if unread:
                 return unread.pop()
-            await ended.wait()
+            await asyncio.shield(ended)
             return {"type": "http.disconnect"}
 
         async def send(message: dict[str, Any]) -> None:
@@ -126,10 +168,11 @@ class Asgi:
                 response.headers = [
                     (name.decode("latin-1"), value.decode("latin-1")) for name, value in pairs
                 ]
-            elif not ended.is_set():
+            elif not ended.done():
                 response.parts.append(bytes(message.get("body", b"")))
                 if not message.get("more_body"):
-                    ended.set()
+                    ended.set_result(None)
+                    pauses.begin()
 
         path = request.path.encode("latin-1")
         scope = {
@@ -145,15 +188,18 @@ class Asgi:
             "headers": [(name.encode("latin-1"), value.encode("latin-1")) for name, value in request.headers],
             "client": (request.client, 0),
             "server": (request.host, request.port),
-            "state": dict(self._state),
+            "state": dict(self.state),
         }
-        try:
-            await self._application(scope, receive, send)
-        except Exception:
-            # An application may send its own error page first. A failed background task must not pass.
-            if not (ended.is_set() and response.status.startswith("5")):
-                raise
-            traceback.print_exc()
-        if not ended.is_set():
-            raise RuntimeError("the application returned without completing its response")
-        return response
+        await self._application(scope, receive, send)
+
+
+def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    if isinstance(error := context.get("exception"), Exception):
+        _log_late(error)
+    else:
+        loop.default_exception_handler(context)
+
+
+def _describe(task: asyncio.Task[Any]) -> str:
+    name = getattr(task.get_coro(), "__qualname__", "Asgi._answer")
+    return "a background task" if name == "Asgi._answer" else f"the task {name}()"

@@ -6,14 +6,23 @@ import http.client  # noqa: F401 - it must see that `ssl` is missing
 import os
 import sys
 import threading
+import time
 import urllib.request  # noqa: F401 - the same
 from concurrent.futures import Future, ThreadPoolExecutor
 from importlib.util import find_spec
 from types import ModuleType, SimpleNamespace
 from typing import Any, Final
 
+from . import pauses
+
 STUBS: Final = ("ssl", "smtplib", "pdb", "pydoc", "webbrowser", "gunicorn", "uvicorn", "waitress")
 """Modules that programs import at their top, but need only for connections, debugging or their own server."""
+SCRYPT_BYTES_MAX: Final = 64 << 20
+USER: Final = 1000
+INSTEAD_OF_THREADS: Final = {
+    "limits": "its counts in memory would be forgotten too, so count the requests in SQLite",
+    "aiosqlite": "use sqlite3 instead",
+}
 
 
 def install() -> None:
@@ -28,6 +37,8 @@ def install() -> None:
         (sys, "__stdout__", sys.stderr),
         (sys, "stdout", sys.stderr),
         (os, "umask", lambda mask: 0o022),
+        *((os, name, lambda: USER) for name in ("getuid", "geteuid", "getgid", "getegid")),
+        (time, "sleep", staticmethod(pauses.sleep)),
         (hashlib, "scrypt", _scrypt),
         (hashlib, "pbkdf2_hmac", _pbkdf2_hmac),
         (asyncio, "new_event_loop", _Loop),
@@ -42,8 +53,17 @@ def install() -> None:
         setattr(owner, name, value)
 
 
+class _StubClass(type):
+    """Has every constant, such as ``ssl.TLSVersion.TLSv1``."""
+
+    def __getattr__(cls, name: str) -> str:
+        if not name[:1].isupper():
+            raise AttributeError(name)
+        return f"{cls.__name__}.{name}"
+
+
 class _Stub(ModuleType):
-    """Each name is a class, which serves in annotations and `except` clauses but has no instances."""
+    """Each name but the numbers of `ssl` is a class, which serves in annotations and `except` clauses."""
 
     def __getattr__(self, name: str) -> Any:
         def refuse(*_: Any, **__: Any) -> None:
@@ -51,7 +71,9 @@ class _Stub(ModuleType):
 
         if name.startswith("__"):
             raise AttributeError(name)
-        return vars(self).setdefault(name, type(name, (OSError,), {"__init__": refuse}))
+        if name.startswith(("OP_", "PROTOCOL_", "CERT_", "VERIFY_")):
+            return vars(self).setdefault(name, len(vars(self)))
+        return vars(self).setdefault(name, _StubClass(name, (OSError,), {"__init__": refuse}))
 
 
 class _Loop(asyncio.BaseEventLoop):
@@ -96,12 +118,21 @@ async def _run_sync(function: Any, arguments: Any, *_: Any, **__: Any) -> Any:
 
 
 def _refuse_thread(thread: threading.Thread) -> None:
-    raise RuntimeError(f"a hosted application has no threads, so do the work of {thread.name} in a request")
+    starter = sys._getframe(1).f_globals.get("__name__", "")
+    function = getattr(thread, "function", None) or getattr(thread, "_target", None) or type(thread)
+    work = getattr(function, "__qualname__", thread.name)
+    remedy = INSTEAD_OF_THREADS.get(starter.partition(".")[0], "do that work in a request")
+    raise RuntimeError(f"a hosted application has no threads, but {starter} starts one for {work}; {remedy}")
 
 
 def _scrypt(
     password: bytes, *, salt: bytes, n: int, r: int, p: int, maxmem: int = 0, dklen: int = 64
 ) -> bytes:
+    if 128 * r * (n + p + 2) > SCRYPT_BYTES_MAX:
+        raise ValueError(
+            f"hosts refuse the parameters of scrypt, because n={n} and r={r} need over 64 MiB; "
+            "n=2**15, r=8 and p=3 are about as strong as n=2**17"
+        )
     return _derive(f"scrypt {n:d} {r:d} {p:d}", dklen, password, salt)
 
 

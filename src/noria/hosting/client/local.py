@@ -12,13 +12,16 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from noria.hosting.advice import Advice
 from noria.hosting.client.packing import Packed
 from noria.hosting.host.store import AppStore
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
 from noria.hosting.machine import Position, Step, Write, step
 from noria.hosting.runner import Runner
-from noria.hosting.version import CannotHost, Update
+from noria.hosting.state import clock_of
+from noria.hosting.version import CHUNK_BYTES, CannotHost, Update
 from noria.primitives.disk.file_lock import lock_as_owner
+from noria.work.files.manifest import Entry, Folder
 from noria.work.ids import BlobId
 from noria.work.receipts import Status
 from noria.work.runtimes import ensure_installed
@@ -31,15 +34,25 @@ START_SECONDS: Final = 600
 class LocalApp:
     """Stands for an application's hosts. It answers one request at a time, and stores each write first."""
 
-    def __init__(self, packed: Packed, runner: Runner, store: AppStore, on_log: OnLog) -> None:
+    def __init__(
+        self, packed: Packed, runner: Runner, store: AppStore, on_log: OnLog, *, thorough: bool = True
+    ) -> None:
         self._packed, self._runner, self._store, self._on_log = packed, runner, store, on_log
         self._turn, root = asyncio.Lock(), store.record("state")
+        self._advice = Advice()
+        # The adapter sees this file, and then checks all memory after each request.
+        self._version = packed.version
+        if packed.settings.kind == "python" and thorough:
+            entries = [*packed.version.entries, Entry("noria/thorough", 0, ())]
+            self._version = Folder(entries, CHUNK_BYTES, packed.version.salt)
         self.position = Position(state=store.folder(root)) if root else Position()
 
     async def start(self) -> None:
         """Run the start-up above the stored state, or raise `CannotHost`."""
-        version = self._packed.version
-        done = await self._apply(Write(int(time.time()), os.urandom(16), version=version), START_SECONDS)
+        # The adapter takes a start-up within the second of the last write for a repeated one.
+        second = max(int(time.time()), -(-clock_of(self.position.state) // 10**9))
+        write = Write(second, os.urandom(16), version=self._version)
+        done = await self._apply(write, START_SECONDS)
         if done.status != Status.OK:
             last = done.log.decode(errors="replace").strip().rpartition("\n")[2]
             # Python's own advice for a missing module is about a flag of the runtime.
@@ -79,7 +92,7 @@ class LocalApp:
                 done = await step(self._runner, self.position, write, self)
         except TimeoutError:
             done = Step(self.position, Status.OUT_OF_FUEL, log=b"noria: the run took over %d s\n" % seconds)
-        self._on_log(done.log)
+        self._on_log(self._advice.without_repeats(self._version.id, done.log))
         if done.position != self.position:
             state = done.position.state
             manifests = {each.id: each.manifest for each in (state, done.position.start_state)}
@@ -92,8 +105,13 @@ class LocalApp:
 
 
 @asynccontextmanager
-async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[LocalApp]:
-    """Start an application that keeps its state in `folder`, or raise `CannotHost`."""
+async def running(
+    packed: Packed, folder: Path, on_log: OnLog, *, thorough: bool = True
+) -> AsyncIterator[LocalApp]:
+    """Start an application that keeps its state in `folder`, or raise `CannotHost`.
+
+    If it is `thorough`, it looks for more changes to memory than hosts do, and so uses more fuel.
+    """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with (folder / "lock").open("a+") as lock:
         if holder := lock_as_owner(lock):
@@ -104,7 +122,7 @@ async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[
                 await asyncio.to_thread(ensure_installed)
                 await runner.prepare()
             with closing(AppStore(folder / "state.sqlite")) as store:
-                app = LocalApp(packed, runner, store, on_log)
+                app = LocalApp(packed, runner, store, on_log, thorough=thorough)
                 await app.start()
                 yield app
         finally:
@@ -114,5 +132,5 @@ async def running(packed: Packed, folder: Path, on_log: OnLog) -> AsyncIterator[
 async def try_start(packed: Packed, on_log: OnLog = lambda _: None) -> None:
     """Run the start-up without a state, or raise `CannotHost`. `on_log` gets its warnings and traceback."""
     with TemporaryDirectory() as folder:
-        async with running(packed, Path(folder), on_log):
+        async with running(packed, Path(folder), on_log, thorough=False):
             pass

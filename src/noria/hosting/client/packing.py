@@ -117,6 +117,10 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         raise CannotHost(
             f"the variables may have {layout.SETTINGS_BYTES_MAX >> 10} KiB; put large data in files"
         )
+    if settings.kind == "python":
+        # It tells the adapter an update from a repeated start-up.
+        hashes = (name.encode(errors="replace") + blob_id(files[name]) for name in sorted(files))
+        files["noria/digest"] = blob_id(b"".join(hashes)).hex().encode()
     _check_size({name: len(data) for name, data in files.items()})
     chunks: dict[BlobId, bytes] = {}
     entries = []

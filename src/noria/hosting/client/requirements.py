@@ -20,6 +20,7 @@ from packaging.version import InvalidVersion, Version
 
 from noria.hosting.adapter.stand_ins import STUBS
 from noria.hosting.client.declared import declared
+from noria.hosting.client.older import mended
 from noria.hosting.version import CannotHost
 from noria.work.capture.packages import package_files
 from noria.work.distributions import applies, declared_by, normalised, parse_all, required
@@ -134,7 +135,7 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
         ),
         "lines that name no package and no readable file": set(listed.unread),
     }
-    return files, [
+    return mended(files), [
         f"{label}: {', '.join(sorted(names, key=str.lower))}" for label, names in lines.items() if names
     ]
 

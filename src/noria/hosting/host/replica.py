@@ -17,6 +17,7 @@ import structlog
 
 from noria._core import MachineFailure
 from noria.hosting import machine
+from noria.hosting.advice import Advice
 from noria.hosting.heads import Certificate, Change, Roots, Write
 from noria.hosting.host import events
 from noria.hosting.host.content import ChunksMissing, Content, folders_of
@@ -105,6 +106,7 @@ class Replica:
         self._reads: dict[int, asyncio.Future[Serve]] = {}
         self._writes: dict[Hash32, tuple[asyncio.Future[Reply], str | None]] = {}
         self._notes: dict[Address, deque[Note]] = {}
+        self._advice = Advice()
         self._lines: deque[tuple[int, bytes]] = deque(maxlen=1_000)
         self._flushing = asyncio.Lock()
         self._whole = Roots()
@@ -201,9 +203,8 @@ class Replica:
         if write.request:
             method, _, rest = write.request[:300].partition(b"\r")[0].partition(b" ")
             line = b"%b %b %b" % (method, rest.partition(b" ")[0].partition(b"?")[0], response[9:12])
-        self._lines.append(
-            (write.time, (b"%b, %d fuel\n%b" % (line, done.fuel, done.log[-LOG_ENTRY_BYTES_MAX + 400 :])))
-        )
+        log = self._advice.without_repeats(done.position.version.id, done.log[-LOG_ENTRY_BYTES_MAX + 400 :])
+        self._lines.append((write.time, b"%b, %d fuel\n%b" % (line, done.fuel, log)))
         return done, response
 
     async def ask(self, host: Address, body: Body, seconds: float = RUN_SECONDS) -> bytes:
