@@ -91,7 +91,9 @@ def main() -> None:
     for name, count, other in zip(("commits a day", "storage words a day"), ours, baseline, strict=True):
         cells = f"{count / days:,.0f}", "no interval", f"{other / days:,.0f}", f"{count / other:.3f} ×"
         rows.append(Row(name, *cells, f"≤ {TARGET} ×", count / other <= TARGET))
-    publish("job_growth", [target_table("One miner of one job", rows)], [verdict(rows)], record=options.record)
+    publish(
+        "job_growth", [target_table("One miner of one job", rows)], [verdict(rows)], record=options.record
+    )
 
 
 if __name__ == "__main__":
