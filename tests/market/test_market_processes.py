@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 ROUNDS = 150_000
 """Rounds of `spin` that take a few tenths of a second."""
 PROFITABLE = HEAVY // 2
-"""Rounds for which one unit covers a commit's gas on a new chain. Miners do not commit at a loss."""
+"""Rounds for which one unit covers a commit's gas. Miners do not commit at a loss."""
 
 
 @pytest.fixture(scope="module")

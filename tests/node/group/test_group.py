@@ -15,10 +15,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.bindings.execution_access import TIP_MIN
 from noria.chain.recovery import CLOSED_MAX
 from noria.consensus.weight import bond_weight_limit
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount, SpecError
 from noria.execution.spec.genesis import GenesisWork, origin_root, possession_message
+from noria.market.miner.payment.batching import COMMIT_GAS, covers
 from noria.node.devnet.founding import MINER_FUNDS, Founder, founding_spec
 from noria.node.group import issued, lobby, messages
 from noria.node.group.errors import GroupError, InvalidInvitation, NoAnswer, WrongCode
@@ -257,6 +259,12 @@ async def test_other_clocks_and_versions_are_noticed(room: Room, offset: int, wo
         other = await room.connect()
     assert f"{words} the clock of {HOST}" in str(other.clock_problem())
     assert "runs noria 99.0" in str(other.version_problem())
+
+
+def test_the_smallest_job_covers_its_gas_from_the_first_block() -> None:
+    spec = group_spec("uni", GROUP, 1, [founder(0)])
+    one_call_wei = 10**6 * spec.parameters.floor_min_wei
+    assert covers(one_call_wei, COMMIT_GAS, spec.base_fee_per_gas + TIP_MIN)
 
 
 def test_only_the_founders_have_money_but_an_old_groups_fund_is_accepted() -> None:

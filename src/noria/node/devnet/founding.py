@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from noria.chain.genesis_work import GenesisBatch, run_genesis_work
-from noria.execution.spec.chain_spec import DEV_BASE_FEE, DEV_GAS_LIMIT, ChainSpec, GenesisAccount
+from noria.execution.spec.chain_spec import DEV_GAS_LIMIT, ChainSpec, GenesisAccount
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.genesis import GenesisMiner, GenesisWork, possession_message
 from noria.execution.spec.hub_parameters import LOCAL_HUB, HubParameters
@@ -24,6 +24,9 @@ GRANT_PER_COVERED: Final = (5, 2)
 """The ratio of a miner's grant to the weight that its bond covers, as (numerator, denominator)."""
 MINER_FUNDS: Final = Wei(1_000 * NOR)
 VAULT: Final = Wei(1_000_000 * NOR)
+QUIET_BASE_FEE: Final = 7
+"""Wei per gas, where the base fee of a quiet chain ends. With more, the first jobs' small batches would not
+cover their gas, and would go unpaid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +85,7 @@ def founding_spec(
         hardforks=(("cancun", 0), ("prague", 0), ("osaka", 0)),
         timestamp=timestamp,
         gas_limit=DEV_GAS_LIMIT,
-        base_fee_per_gas=DEV_BASE_FEE,
+        base_fee_per_gas=QUIET_BASE_FEE,
         extra_data=extra_data,
         alloc={address: GenesisAccount(balance=wei) for address, wei in balances.items()},
         parameters=parameters,

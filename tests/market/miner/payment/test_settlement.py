@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from noria.bindings.market.values import JobState
 from noria.market.messages import Approval
@@ -22,7 +23,13 @@ from noria.market.miner.payment.batching import (
     credit_gas,
     pay_gas,
 )
-from noria.market.miner.payment.settlement import CREDIT_PAUSE_BLOCKS, Settler
+from noria.market.miner.payment.settlement import (
+    BELOW_GAS,
+    CREDIT_PAUSE_BLOCKS,
+    REORGANISED,
+    TOO_LATE,
+    Settler,
+)
 from noria.primitives.types import Address, Hash32
 from noria.work.batches import verify_draw
 from noria.work.ids import ProgramId
@@ -101,6 +108,12 @@ async def all_paid(miner: Miner, requester: Requester) -> None:
                     n for n, r in requester.results.items() if r.index == certificate.proof.receipt.index
                 )
                 assert data == b"%d" % number
+
+
+async def why_unpaid(miner: Miner) -> list[str]:
+    with capture_logs() as logs:
+        await over(miner)
+    return [line["reason"] for line in logs if line["event"] == "work_unpaid"]
 
 
 async def over(miner: Miner) -> None:
@@ -234,9 +247,14 @@ async def test_a_job_that_closes_has_everything_committed_once_it_is_worth_its_g
 
 async def test_a_batch_that_never_covers_its_gas_is_dropped_at_no_cost(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
+    await offered(requester)
     miner.chain.close()
+    (running,) = miner.service.status().assignments
+    await miner.wait_until(lambda: running.closing)
+    miner.chain.change_assignment(cap=ENOUGH)
+    await miner.wait_until(lambda: running.on_chain.cap == ENOUGH)
     miner.chain.mine(RULES.close_blocks + 1)
-    await over(miner)
+    assert await why_unpaid(miner) == [BELOW_GAS]
     assert miner.chain.calls == []
     (assignment,) = (await miner.service.earnings(10)).assignments
     assert (assignment.state, assignment.earned, assignment.paid, assignment.gas) == (
@@ -267,11 +285,17 @@ async def test_credit_is_not_paid_for_with_more_than_the_assignment_has_earned(
     await miner.wait_until(lambda: has_sent(miner, "commit_approved", "credit"))
 
 
+async def test_a_miner_says_that_a_reorganisation_took_its_pay(miner: Miner, echo: ProgramId) -> None:
+    await done(miner, echo)
+    del miner.chain.state.jobs[1]
+    assert await why_unpaid(miner) == [REORGANISED]
+
+
 async def test_a_job_that_is_over_before_its_miner_is_back(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     miner.chain.close()
     miner.chain.state.jobs[1] = replace(miner.chain.state.jobs[1], state=JobState.ENDED, closing_block=1)
-    await over(miner)
+    assert await why_unpaid(miner) == [TOO_LATE]
     (assignment,) = (await miner.service.earnings(10)).assignments
     assert (assignment.state, assignment.paid) == ("ended", 0)
     assert assignment.earned == earned(requester)

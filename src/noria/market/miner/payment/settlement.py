@@ -46,6 +46,10 @@ OFFERS_MAX: Final = 64
 CREDIT_RETRIES_MAX: Final = 3
 CREDIT_PAUSE_BLOCKS: Final = 32
 """Number of retries, and backoff step in blocks, if crediting yields nothing or costs too much."""
+BELOW_GAS: Final = "the receipts were worth less than their gas"
+TOO_LATE: Final = "the job's last block for commits passed without this miner's"
+REORGANISED: Final = "a reorganisation undid the job's opening or its draw"
+"""Why released receipts stay unpaid."""
 
 _log = structlog.get_logger(__name__)
 
@@ -95,6 +99,7 @@ class Settler:
         """Batches with deferred credit: the block of the next attempt, and the number of attempts."""
         self._ended_block: int | None = None
         self._gone_block: int | None = None
+        self._why_uncommitted = TOO_LATE
 
     @property
     def has_pending_batches(self) -> bool:
@@ -191,7 +196,8 @@ class Settler:
         assignment, record = self.assignment, self.assignment.record
         lost = record.next_index - assignment.on_chain.next_index
         if lost > 0:
-            _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state)
+            reason = REORGANISED if state == "gone" else self._why_uncommitted
+            _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state, reason=reason)
         record.state = state
         await self._journal.write(
             journal_records.update_income(record), *journal_records.delete_receipts(record.id)
@@ -248,6 +254,7 @@ class Settler:
                 is_due=self.interval.is_due(self._clock(), flush=assignment.flush),
             )
         )
+        self._why_uncommitted = BELOW_GAS if is_last and ready and step is BatchAction.WAIT else TOO_LATE
         if step is BatchAction.OFFER:
             await self._offer(offered, first, ready, head)
             return is_last
