@@ -183,6 +183,9 @@ class MemoryTransport:
     def events(self) -> Subscription[PeerEvent]:
         return self._feed.subscribe(EVENTS_CAPACITY)
 
+    def is_connected(self, peer: PeerId) -> bool:
+        return any(info.peer == peer for info in self.peers())
+
     def peers(self) -> Sequence[PeerInfo]:
         return [
             PeerInfo(peer, "", (), True, "memory", (), 0.0, None, 0.0)

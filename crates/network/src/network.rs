@@ -271,6 +271,11 @@ impl Network {
         self.view.lock().peers.values().cloned().collect()
     }
 
+    /// Whether `peer` is among the connected peers.
+    pub fn is_connected(&self, peer: &PeerId) -> bool {
+        self.view.lock().peers.contains_key(peer)
+    }
+
     /// The active bans.
     pub fn bans(&self) -> Vec<Ban> {
         self.view.lock().bans.values().cloned().collect()

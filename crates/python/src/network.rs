@@ -209,6 +209,10 @@ impl Network {
         self.0.unban(convert::peer(peer)?).map_err(errors::network)
     }
 
+    fn is_connected(&self, peer: &str) -> bool {
+        convert::peer(peer).is_ok_and(|peer| self.0.is_connected(&peer))
+    }
+
     fn peers(&self) -> Vec<NetworkPeer> {
         let peers = self.0.peers().into_iter().map(|view| NetworkPeer {
             peer: view.peer.to_base58(),

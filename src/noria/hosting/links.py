@@ -10,10 +10,10 @@ from typing import Final
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.hosting.messages import Call, encode
 from noria.hosting.protocol import CALL_SECONDS, app_protocol
-from noria.market.requester.assignment.connection import NotReachable, WorkTransport, dial_miner
+from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.network.errors import Refusal, RequestRefused, RequestTimeout, TransportError
 from noria.network.peers import PeerId
-from noria.network.transport import Handler, Request
+from noria.network.transport import Handler, Request, TransportProtocol
 from noria.primitives.types import Address
 
 REDIAL_SECONDS: Final = 1.0
@@ -35,7 +35,7 @@ class _Link:
 class Links:
     """Dials hosts on demand. A node that hosts sets `local` to its own handler."""
 
-    def __init__(self, access: ChainAccess, transport: WorkTransport) -> None:
+    def __init__(self, access: ChainAccess, transport: TransportProtocol) -> None:
         self.access, self.transport = access, transport
         self.local: Handler | None = None
         self._protocol = app_protocol(access.genesis_root).name
@@ -45,7 +45,7 @@ class Links:
         """Return the connected peer of a miner, or raise `HostNotReached`."""
         link, clock = self._link(miner), asyncio.get_running_loop().time
         async with link.lock:
-            if link.peer in (self.transport.peer_id, *(info.peer for info in self.transport.peers())):
+            if link.peer and (link.peer == self.transport.peer_id or self.transport.is_connected(link.peer)):
                 return link.peer
             link.peer = None
             if clock() >= link.next_dial:

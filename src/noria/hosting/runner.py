@@ -30,6 +30,9 @@ __all__ = ["REQUEST_FUEL", "START_FUEL", "STATE_BYTES_MAX", "App", "Chunks", "Ra
 IMAGES_BYTES: Final = 1 << 30
 WALL_SECONDS: Final = 1800.0
 """Fuel bounds every run, so this only detects a hung machine. It covers a compilation."""
+RECEIVE_BYTES: Final = 64 << 10
+SMALL_MANIFEST_BYTES: Final = 4 << 10
+"""Parsing such a manifest takes less time than passing it to a thread."""
 
 _CODE: Final = (
     "import sys; sys.path.insert(0, sys.argv.pop(1)); from noria.hosting.worker import main; main({})"
@@ -74,6 +77,7 @@ class _Process:
     def __init__(self, settings: WorkerSettings, images_bytes: int) -> None:
         self.socket, theirs = socket.socketpair()
         self.socket.setblocking(False)
+        self._unread = bytearray()
         self.served: deque[bytes] = deque(maxlen=APPS_KEPT)
         with theirs:
             code = ("-c", _CODE.format(images_bytes))
@@ -94,13 +98,15 @@ class _Process:
     async def _read(self, length: int) -> bytes:
         if length > channel.PART_BYTES_MAX:
             raise ConnectionError("it sent an invalid message")
-        rest = data = memoryview(bytearray(length))
-        while rest:
-            count = await asyncio.get_running_loop().sock_recv_into(self.socket, rest)
-            if not count:
+        # Each receive costs a turn of the event loop, so it takes all that has arrived.
+        while len(self._unread) < length:
+            more = await asyncio.get_running_loop().sock_recv(self.socket, RECEIVE_BYTES)
+            if not more:
                 raise ConnectionError("it has ended, perhaps for lack of memory")
-            rest = rest[count:]
-        return bytes(data)
+            self._unread += more
+        data = bytes(self._unread[:length])
+        del self._unread[:length]
+        return data
 
 
 class Runner:
@@ -153,7 +159,8 @@ class Runner:
         if done.status != Status.OK:
             return Ran(state, Status(done.status), log=done.second, fuel=done.number)
         if done.third:
-            state = await asyncio.to_thread(Folder.parse, done.third, bytes_max=STATE_BYTES_MAX)
+            parse = partial(Folder.parse, done.third, bytes_max=STATE_BYTES_MAX)
+            state = parse() if len(done.third) <= SMALL_MANIFEST_BYTES else await asyncio.to_thread(parse)
         return Ran(state, Status.OK, done.first, new, done.second, done.number, bool(done.other))
 
     async def _ask(

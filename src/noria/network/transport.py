@@ -89,6 +89,7 @@ class TransportProtocol(Protocol):
     ) -> bytes: ...
     def serve(self, protocol: str, handler: Handler) -> None: ...  # noqa: D102
     def events(self) -> Subscription[PeerEvent]: ...  # noqa: D102
+    def is_connected(self, peer: PeerId) -> bool: ...  # noqa: D102
     def peers(self) -> Sequence[PeerInfo]: ...  # noqa: D102
     async def dial(self, address: str) -> PeerId: ...  # noqa: D102
     def disconnect(self, peer: PeerId) -> None: ...  # noqa: D102
@@ -305,6 +306,10 @@ class Transport:
     def events(self) -> Subscription[PeerEvent]:
         """Subscribe to future peer events."""
         return self._feed.subscribe(EVENTS_CAPACITY)
+
+    def is_connected(self, peer: PeerId) -> bool:
+        """Return whether a peer is among `peers`, without describing them all."""
+        return self._network.is_connected(peer)
 
     def peers(self) -> list[PeerInfo]:
         """Return the connected peers."""

@@ -77,7 +77,7 @@ impl Folder {
         reader: ChunkReader,
         inputs: AppInputs,
     ) -> Result<Self, InvalidManifest> {
-        let (mut merged, above) = (Manifest::parse(version)?, Manifest::parse(state)?);
+        let (mut merged, above) = (Manifest::parse_again(version)?, Manifest::parse(state)?);
         if merged.chunk_bytes != above.chunk_bytes {
             return Err(InvalidManifest("the version and the state have different chunk sizes"));
         }
@@ -276,7 +276,7 @@ impl Mount {
                     }
                     ids.push(id);
                 }
-                if old.flatten().is_some_and(|old| old.chunks == ids) {
+                if old.flatten().is_some_and(|old| *old.chunks == *ids) {
                     continue;
                 }
                 data.extend(contents.size.to_le_bytes().into_iter().chain(ids.iter().flat_map(|id| id.0)));

@@ -1,6 +1,7 @@
 //! The manifest of a folder: its paths, their sizes and the blob ids of their chunks.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use noria_crypto::B256;
 
@@ -19,12 +20,14 @@ const FOLDER_BYTES_MAX: u64 = 900 << 20;
 pub struct InvalidManifest(pub(super) &'static str);
 
 /// A file, or an empty directory if the path ends with `/`.
+#[derive(Clone)]
 pub(super) struct Entry {
-    pub(super) path: Box<str>,
+    pub(super) path: Arc<str>,
     pub(super) size: u64,
-    pub(super) chunks: Vec<B256>,
+    pub(super) chunks: Arc<[B256]>,
 }
 
+#[derive(Clone)]
 pub(super) struct Manifest {
     pub(super) chunk_bytes: u64,
     pub(super) entries: Vec<Entry>,
@@ -33,6 +36,19 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
+    /// Like [`parse`](Self::parse), but remembers the last manifest, because an application's requests share its version.
+    pub(super) fn parse_again(bytes: &[u8]) -> Result<Self, InvalidManifest> {
+        static LATEST: Mutex<Option<(Vec<u8>, Manifest)>> = Mutex::new(None);
+        // A fork can leave the lock locked.
+        let Ok(mut latest) = LATEST.try_lock() else { return Self::parse(bytes) };
+        if let Some((_, known)) = latest.as_ref().filter(|(known, _)| known == bytes) {
+            return Ok(known.clone());
+        }
+        let parsed = Self::parse(bytes)?;
+        *latest = Some((bytes.to_vec(), parsed.clone()));
+        Ok(parsed)
+    }
+
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, InvalidManifest> {
         let require = |holds: bool, reason| if holds { Ok(()) } else { Err(InvalidManifest(reason)) };
         require(bytes.len() <= MANIFEST_BYTES_MAX, "it exceeds 8 MiB")?;
@@ -55,8 +71,8 @@ impl Manifest {
             require(size == 0 || name == path, "a directory has a size")?;
             require(entries.last().is_none_or(|last| *last.path < *path), "the paths are not strictly sorted")?;
             let ids = take(&mut rest, 32 * size.div_ceil(chunk_bytes))?;
-            let chunks: Vec<B256> = ids.chunks_exact(32).map(B256::from_slice).collect();
-            for (number, id) in (0..).zip(&chunks) {
+            let chunks: Arc<[B256]> = ids.chunks_exact(32).map(B256::from_slice).collect();
+            for (number, id) in (0..).zip(&*chunks) {
                 let length = chunk_bytes.min(size - number * chunk_bytes);
                 require(*sizes.entry(*id).or_insert(length) == length, "a chunk has two sizes")?;
             }

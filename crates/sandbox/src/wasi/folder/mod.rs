@@ -56,7 +56,7 @@ impl Folder {
         let (id, manifest_bytes, parsed) = (blob_id(manifest), manifest.len() as u64, Manifest::parse(manifest)?);
         let (mut places, mut end) = (BTreeMap::new(), 4 + manifest.len());
         for entry in &parsed.entries {
-            for (number, chunk) in (0..).zip(&entry.chunks) {
+            for (number, chunk) in (0..).zip(&*entry.chunks) {
                 if places.contains_key(chunk) {
                     continue;
                 }

@@ -92,7 +92,7 @@ pub(super) struct Tree {
 
 impl Node {
     pub(super) fn new(kind: Kind, area: Area, time: u64) -> Self {
-        let (name, parent) = (Arc::from(""), Some(ROOT));
+        let (name, parent) = (Arc::default(), Some(ROOT));
         Self { kind, area, name, parent, descriptors: 0, aliases: 0, times: [time; 3], serial: 0, is_added: false }
     }
 
@@ -163,19 +163,24 @@ impl Tree {
                 tree.add(dev, name, Node::new(kind, Area::ReadOnly, EPOCH_NS));
             }
         }
+        tree.nodes.reserve(manifest.nodes);
+        // The directory of the previous entry, which most entries share.
+        let (mut previous, mut at) = ("", ROOT);
         for (number, entry) in manifest.entries.iter().enumerate() {
-            let top = tree.entry(ROOT, entry.path.split('/').next().unwrap_or_default());
-            if top.is_some_and(|top| tree.nodes[top].area != Area::Output) {
-                continue;
-            }
             // Programs such as Python's `filecmp` take two files with one size and one time for equal.
             let time = EPOCH_NS - (manifest.entries.len() - number) as u64 * 1_000_000_000;
             let (parents, name) = entry.path.rsplit_once('/').unwrap_or(("", &entry.path));
-            let mut at = ROOT;
-            for part in parents.split_terminator('/') {
-                at = tree
-                    .entry(at, part)
-                    .unwrap_or_else(|| tree.add(at, part, Node::new(directory(), Area::Output, time)));
+            if parents.is_empty() || parents != previous {
+                let top = tree.entry(ROOT, entry.path.split('/').next().unwrap_or_default());
+                if top.is_some_and(|top| tree.nodes[top].area != Area::Output) {
+                    continue;
+                }
+                (previous, at) = (parents, ROOT);
+                for part in parents.split_terminator('/') {
+                    at = tree
+                        .entry(at, part)
+                        .unwrap_or_else(|| tree.add(at, part, Node::new(directory(), Area::Output, time)));
+                }
             }
             if !name.is_empty() {
                 tree.add(at, name, Node::new(Kind::File(Contents::of_entry(number, entry.size)), Area::Output, time));
