@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from noria.hosting import messages
 from noria.hosting.adapter.signatures import ORDER, is_signed
 from noria.hosting.client import commands
-from noria.hosting.client.commands import Command, CommandFailed, InvalidCommand
+from noria.hosting.client.commands import Command, CommandFailed, InvalidCommand, command_key
 from noria.hosting.client.owner import HostsFailed, Owner
 from noria.hosting.client.packing import pack
 from noria.hosting.http_messages import HttpError, HttpRequest
@@ -89,10 +89,10 @@ class Hosted:
 async def hosted(tmp_path, request):
     python_runtime()
     (script := tmp_path / "app.py").write_text(APP)
-    packed = pack(str(script)).owned_by(OWNER)
     async with hosting_cluster(tmp_path, timing=getattr(request, "param", PATIENT)) as cluster:
         await cluster.runner.prepare()
         await cluster.open()
+        packed = pack(str(script)).obeying(command_key(OWNER, cluster.chain.access.genesis_root, "notes"))
         owner = Owner(cluster.links(), await cluster.chain.app(), OWNER)
         await owner.install(packed.version, packed.chunks, is_static=False, seconds=120)
         yield Hosted(cluster, owner)
@@ -140,6 +140,22 @@ async def test_an_order_counts_only_from_the_owner_in_time_and_once(hosted, monk
     with pytest.raises(CommandFailed, match="status 403"):
         await hosted.run(ADD)
     assert await hosted.files() == files
+
+
+@pytest.mark.long
+async def test_an_order_counts_only_for_its_application_and_chain_even_in_a_restored_copy(hosted):
+    cluster, root = hosted.cluster, hosted.cluster.chain.access.genesis_root
+    saved = await hosted.owner.backup(await hosted.owner.survey())
+    assert saved.version_obeying(command_key(OWNER, root, "notes")) == (saved.version, saved.chunks)
+    await cluster.open("copy")
+    copy = Owner(cluster.links(), await cluster.chain.app("copy"), OWNER)
+    version, chunks = saved.version_obeying(command_key(OWNER, root, "copy"))
+    await copy.install(version, chunks, is_static=False, seconds=120, state=saved.state)
+    command = Command(("python", "-c", ADD))
+    for key in (command_key(OWNER, root, "notes"), command_key(OWNER, bytes(32), "copy")):
+        with pytest.raises(CommandFailed, match="status 403"):
+            await commands.execute(copy, "copy", key, command, Terminal())
+    assert await copy.execute(command, Terminal()) == 0
 
 
 @pytest.mark.long

@@ -65,7 +65,7 @@ def python(*words):
 async def shell():
     """Give a function that runs a line on the project, and returns its exit code, output and errors."""
     log = bytearray()
-    async with running(pack(".").owned_by(LOCAL_OWNER), Path("../state"), log.extend) as app:
+    async with running(pack(".").obeying(LOCAL_OWNER), Path("../state"), log.extend) as app:
 
         async def run(line, given=b""):
             terminal, command = Terminal(given), Command.parse(shlex.split(line), {})

@@ -30,6 +30,7 @@ from noria.cli.shared.node_access import JsonOption, NodeOption, address_option,
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.hosting.client.backups import Backup
+from noria.hosting.client.commands import command_key
 from noria.hosting.client.first_version import await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
@@ -138,7 +139,6 @@ def deploy(
     """
     packed = pack(target, env_file, entry)
     key = keys.key(create=terms.budget is not None)  # Without a budget, it can only update.
-    packed = packed.owned_by(key)
     for line in packed.lines:
         note(line)
 
@@ -150,14 +150,15 @@ def deploy(
                     f"{name} would lose its variables {', '.join(names)}: pass --env-file again, or an empty "
                     "file to remove them"
                 )
-            await try_start(packed, show_log)
+            owned = packed.obeying(command_key(key, now.access.genesis_root, name))
+            await try_start(owned, show_log)
             if not old:
                 await now.lease.await_enrolment()
                 await _open(now, *await terms.check(now.lease))
             elif terms != Terms():
                 warn(f"{name} is open, so it keeps its budget and terms: `noria app top-up` adds money")
             await _await_final_draw(now, at_once)
-            await _install(now, packed.version, packed.chunks, packed.settings.kind == "static", json_output)
+            await _install(now, owned.version, owned.chunks, owned.settings.kind == "static", json_output)
 
     asyncio.run(run())
 
@@ -235,7 +236,9 @@ def restore(
                 note("waiting for the new hosts, who begin when their draw is final")
             await _await_final_draw(now, at_once)
             is_static = Update.decode(backup.certificate.head.roots.update).is_static
-            await _install(now, backup.version, backup.chunks, is_static, json_output, backup.state)
+            # The backup may be of another application, or from another chain.
+            version, chunks = backup.version_obeying(command_key(key, now.access.genesis_root, name))
+            await _install(now, version, chunks, is_static, json_output, backup.state)
 
     asyncio.run(run())
 

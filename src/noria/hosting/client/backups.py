@@ -21,9 +21,10 @@ from typing import Final
 import msgspec
 
 from noria.bindings.typed_data import signer_of
+from noria.hosting.client.commands import obeying
 from noria.hosting.heads import Certificate
 from noria.hosting.runner import STATE_BYTES_MAX
-from noria.hosting.version import VERSION_BYTES_MAX
+from noria.hosting.version import OWNER, VERSION_BYTES_MAX
 from noria.primitives.disk.files import atomic_file
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
@@ -46,6 +47,12 @@ class Backup:
     version: Folder
     state: Folder
     chunks: Mapping[BlobId, bytes]
+
+    def version_obeying(self, key: PrivateKey) -> tuple[Folder, Mapping[BlobId, bytes]]:
+        """Return the version and all chunks, for the application with this `command_key`."""
+        if not any(entry.path == OWNER for entry in self.version.entries):
+            return self.version, self.chunks
+        return obeying(key, self.version, self.chunks)
 
     def save(self, path: Path, owner: PrivateKey) -> None:
         """Write a file that only this user can read, or raise `OSError`."""

@@ -21,8 +21,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from noria.hosting.adapter.commands import HEADER
 from noria.hosting.adapter.console import MARK, NONCE_BYTES, OUTPUT_BYTES_MAX, masked
 from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse
+from noria.hosting.version import CHUNK_BYTES, OWNER
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+from noria.work.files.manifest import Entry, Folder
+from noria.work.ids import BlobId, blob_id
 
 INPUT_BYTES_MAX: Final = 1 << 20
 """For the words, the variables, the script and the input together."""
@@ -144,9 +148,19 @@ class Target(Protocol):
         """Return the rest of a line that begins with `start`, and was logged after the mark."""
 
 
-def public_key(owner: PrivateKey) -> bytes:
-    """Return what a version holds to recognise its owner's orders."""
-    return _signer(owner).public_key().public_bytes_raw()
+def command_key(owner: PrivateKey, genesis_root: Hash32, name: str) -> PrivateKey:
+    """Derive the key of one application's orders. Its hosts cannot pass them on to another application."""
+    return PrivateKey(blake3(b"noria/app-owner/1" + owner.secret + genesis_root + name.encode()))
+
+
+def obeying(
+    key: PrivateKey, version: Folder, chunks: Mapping[BlobId, bytes]
+) -> tuple[Folder, dict[BlobId, bytes]]:
+    """Return a Python version, with its chunks, that obeys the orders of this `command_key` alone."""
+    public = _signer(key).public_key().public_bytes_raw()
+    entries = [entry for entry in version.entries if entry.path != OWNER]
+    entries.append(Entry(OWNER, len(public), (blob_id(public),)))
+    return Folder(entries, CHUNK_BYTES, version.salt), {**chunks, blob_id(public): public}
 
 
 def rest_of_line(log: bytes, start: bytes) -> bytes | None:
@@ -154,17 +168,18 @@ def rest_of_line(log: bytes, start: bytes) -> bytes | None:
     return log.partition(start)[2].partition(b"\n")[0] or None
 
 
-async def execute(target: Target, name: str, owner: PrivateKey, command: Command, terminal: Terminal) -> int:
+async def execute(target: Target, name: str, key: PrivateKey, command: Command, terminal: Terminal) -> int:
     """Run a command once on the application `name`, and return its exit code. Only 0 changes the state.
 
-    If an interrupted call with the same command has taken effect, this shows its output instead.
+    `key` is its `command_key`. If an interrupted call with the same command has taken effect, this shows its
+    output instead.
 
     Raises
     ------
     CommandFailed, InvalidCommand
     """
-    identity = blake3(b"noria/app-command/1" + owner.secret + msgspec.json.encode(command, order="sorted"))
-    session = _Session(target, name, _signer(owner), identity[:16].hex(), secrets.token_hex(16))
+    identity = blake3(b"noria/app-command/1" + key.secret + msgspec.json.encode(command, order="sorted"))
+    session = _Session(target, name, _signer(key), identity[:16].hex(), secrets.token_hex(16))
     given = _Input(terminal)
     ticket, report = await session.renew("claim")
     if report and not given.is_source_of(report):
@@ -295,5 +310,5 @@ class _Session:
         return response.body
 
 
-def _signer(owner: PrivateKey) -> Ed25519PrivateKey:
-    return Ed25519PrivateKey.from_private_bytes(blake3(b"noria/app-command-key/1" + owner.secret))
+def _signer(key: PrivateKey) -> Ed25519PrivateKey:
+    return Ed25519PrivateKey.from_private_bytes(blake3(b"noria/app-command-key/1" + key.secret))

@@ -41,5 +41,5 @@ async def execute_locally(packed: Packed, folder: Path, command: Command, termin
     if packed.settings.kind != "python":
         raise InvalidCommand(f"{packed.path} is no Python application, so it runs no commands")
     log = bytearray()
-    async with running(packed.owned_by(LOCAL_OWNER), folder, log.extend) as app:
+    async with running(packed.obeying(LOCAL_OWNER), folder, log.extend) as app:
         return await execute(LocalTarget(app, log), "app", LOCAL_OWNER, command, terminal)

@@ -16,7 +16,7 @@ import msgspec
 from noria.hosting import messages
 from noria.hosting.adapter.console import MARK
 from noria.hosting.client.backups import Backup
-from noria.hosting.client.commands import Command, Terminal, execute, rest_of_line
+from noria.hosting.client.commands import Command, Terminal, command_key, execute, rest_of_line
 from noria.hosting.client.lease import find_app
 from noria.hosting.heads import Certificate, InvalidCertificate, Roots
 from noria.hosting.hosts import Hosts
@@ -208,7 +208,8 @@ class Owner:
                 f"version {update.number} of {name} comes from an earlier release, and runs no commands: "
                 "run `noria deploy` again, which keeps the state"
             )
-        return await execute(self, name, self._key, command, terminal)
+        key = command_key(self._key, self._links.access.genesis_root, name)
+        return await execute(self, name, key, command, terminal)
 
     async def visit(self, request: HttpRequest) -> HttpResponse:
         """Send a request as a gateway would, or raise `HttpError`."""

@@ -16,7 +16,7 @@ from noria.client.files.trees import scan
 from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup
-from noria.hosting.client.commands import public_key
+from noria.hosting.client.commands import obeying
 from noria.hosting.client.requirements import imports, requirements
 from noria.hosting.gateway import paths
 from noria.hosting.messages import RESPONSE_BYTES_MAX
@@ -58,14 +58,12 @@ class Packed:
         """Return a chunk of the version."""
         return self.chunks[chunk]
 
-    def owned_by(self, owner: PrivateKey) -> Packed:
-        """Return a version that runs the commands of `owner`, if this is a Python application."""
+    def obeying(self, key: PrivateKey) -> Packed:
+        """Return a version that runs the commands of a `command_key`, if this is a Python application."""
         if self.settings.kind != "python":
             return self
-        key = public_key(owner)
-        entry = Entry(layout.OWNER, len(key), (blob_id(key),))
-        version = Folder([*self.version.entries, entry], CHUNK_BYTES, self.version.salt)
-        return replace(self, version=version, chunks=self.chunks | {blob_id(key): key})
+        version, chunks = obeying(key, self.version, self.chunks)
+        return replace(self, version=version, chunks=chunks)
 
 
 def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
