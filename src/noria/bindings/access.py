@@ -34,9 +34,19 @@ class NotANode(ChainAccessError):
 
 
 class CallReverted(ChainAccessError):
-    """A call reverted. The message holds the contract's revert reason."""
+    """A call reverted. The message holds the contract's revert reason.
+
+    Attributes
+    ----------
+    output
+        The revert data. None if the call halted, or the node does not report it.
+    """
 
     is_final = True
+
+    def __init__(self, message: str, output: bytes | None = None) -> None:
+        super().__init__(message)
+        self.output = output
 
     @property
     def reason(self) -> str:
@@ -211,6 +221,15 @@ class TrailingAccess(Protocol):
     @property
     def confirmation_seconds(self) -> int:
         """The usual time for that many blocks."""
+        ...
+
+
+@runtime_checkable
+class WitnessAccess(Protocol):
+    """A view that can tell how much state a call reads, which limits a child's transactions."""
+
+    async def witness_bytes(self, to: Address, data: bytes, limit: int) -> int:
+        """Estimate the trie nodes and the code that a call reads on the head state, up to `limit` bytes."""
         ...
 
 

@@ -135,6 +135,15 @@ class ExecutionAccess:
             raise _refused(result)
         return int(gas)
 
+    async def witness_bytes(self, to: Address, data: bytes, limit: int) -> int:
+        """Return the size of the trie nodes and the code that a call reads, up to `limit` bytes."""
+        request, read = _request(None, to, data, 0), self._engine.call_witness
+        try:
+            nodes, codes = await self._read_head(read, request, gas_cap=GAS_CAP, max_bytes=limit)
+        except InvalidRequest:
+            return limit
+        return min(sum(map(len, [*nodes, *codes])), limit)
+
     # ------------------------------------------------------------ transactions
 
     async def send(self, raw: bytes) -> Hash32:
@@ -254,5 +263,7 @@ def _request(sender: Address | None, to: Address, data: bytes, value: int) -> by
 
 def _refused(result: CallResult) -> ChainAccessError:
     if result.status == "revert":
-        return CallReverted(revert_reason(result.output) or "execution reverted without a reason")
+        return CallReverted(
+            revert_reason(result.output) or "execution reverted without a reason", result.output
+        )
     return CallReverted(result.error or result.status)

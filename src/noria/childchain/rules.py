@@ -21,5 +21,7 @@ MAX_BLOCK_ENTRIES: Final = MAX_ROOM // MIN_EXTRA_ROOM
 
 MAX_BATCH_BYTES: Final = 120_000
 MAX_BATCH_BLOCKS: Final = 4_096
+MAX_PROOF_BYTES: Final = 388_000
+"""A builder refuses a transaction whose block would need a larger proof."""
 MAX_CALLDATA_BYTES: Final = 390_000
 """For a call of ``prove`` or ``escape``."""

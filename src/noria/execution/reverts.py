@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 _ERROR_STRING: Final = bytes.fromhex("08c379a0")  # Error(string)
-_PANIC: Final = bytes.fromhex("4e487b71")  # Panic(uint256)
+PANIC: Final = bytes.fromhex("4e487b71")  # Panic(uint256)
 _PANIC_REASONS: Final = {
     0x00: "generic panic",
     0x01: "assert(false)",
@@ -23,7 +23,7 @@ _PANIC_REASONS: Final = {
 def revert_reason(output: bytes) -> str | None:
     """Return the text of ``Error(string)`` or ``Panic(uint256)``; ``None`` for any other output."""
     selector, body = output[:4], output[4:]
-    if selector == _PANIC and len(body) >= 32:
+    if selector == PANIC and len(body) >= 32:
         code = int.from_bytes(body[:32], "big")
         return _PANIC_REASONS.get(code, f"unknown panic code: {code:#x}")
     if selector == _ERROR_STRING and len(body) >= 64:

@@ -11,8 +11,9 @@ from noria.bindings.portal import events
 from noria.bindings.portal.letters import MAIN, Letter, LetterKind
 from noria.childchain.messages import Message
 from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
 from noria.primitives.hexes import format_data
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32
 
 
 class Stage(StrEnum):
@@ -33,6 +34,8 @@ class Stage(StrEnum):
     NOT_FORWARDED = auto()
     IN_INBOX = auto()
     ARRIVED = auto()
+    TOO_MUCH_STATE = auto()
+    """It has arrived, and no block of the child can hold its callback. Only `explain` finds this."""
     REFUSED = auto()
     CALLBACK_FAILED = auto()
     DONE = auto()
@@ -59,6 +62,8 @@ class Step:
     chain: int
     event: events.StepEvent
     log: EventLog
+    is_copy: bool = False
+    """Whether it concerns an answer that the courier has resent."""
 
     def __str__(self) -> str:
         match self.event:
@@ -67,7 +72,7 @@ class Step:
             case events.Relayed(child=child, hub_id=number):
                 return f"relayed from child {child} to the panel, as request {number}"
             case events.Written(letter=Letter(kind=LetterKind.ANSWER)):
-                return "result stored"
+                return "resent without its callback" if self.is_copy else "result stored"
             case events.Written(letter=letter):
                 return f"{letter.kind.name.lower()} sent to {chain_name(letter.target)}"
             case events.Arrived(child=child):
@@ -76,12 +81,34 @@ class Step:
                 return f"forwarded to child {child}"
             case events.Closed(expired=expired):
                 return "expired" if expired else "paid for"
-        return "delivered" if self.event.success else "callback failed"
+        if self.event.success:
+            return "delivered"
+        return "callback left out" if self.is_copy else "callback failed"
 
     def fields(self) -> dict[str, Any]:
         """Return the step as JSON."""
         place = {"block": self.log.block_number, "transaction": format_data(self.log.transaction)}
         return {"what": str(self), "chain": self.chain, **place}
+
+
+@dataclass(frozen=True, slots=True)
+class Debt:
+    """All payments, in wei, that an account has refused on a chain."""
+
+    who: Address
+    amount: int
+    chain: int
+
+    def __str__(self) -> str:
+        who, child = checksum_address(self.who), f" --child {self.chain}" if self.chain else ""
+        return (
+            f"Portal keeps {exact_amount(self.amount)} on {chain_name(self.chain)} that {who} refused: "
+            f"`noria child collect --account {who}{child}` pays it"
+        )
+
+    def fields(self) -> dict[str, Any]:
+        """Return the debt as JSON."""
+        return {"account": checksum_address(self.who), "wei": str(self.amount), "chain": self.chain}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +132,9 @@ class Status:
         The expected end of a period that must pass.
     expires, can_expire
         From when a child's open request can expire, and whether that time has come.
+    cause, debt
+        From `noria.portal.diagnosis.explain`: what a trial of the delivery shows, which can quote a contract
+        in printable characters; and a refund that was refused.
     """
 
     id: Hash32
@@ -125,6 +155,8 @@ class Status:
     expires: int | None = None
     can_expire: bool = False
     trail: tuple[Step, ...] = ()
+    cause: str | None = None
+    debt: Debt | None = None
 
     @property
     def is_done(self) -> bool:
@@ -163,6 +195,8 @@ class Status:
             "kind": self.kind,
             "stage": self.stage.value,
             "reason": self.reason,
+            "cause": self.cause,
+            "owed": self.debt and self.debt.fields(),
             "done": self.is_done,
             "covered": self.is_covered,
             "action": self.action and self.action.value,

@@ -82,9 +82,28 @@ class _Search:
         if not (found := [await self._follow(start) for start in starts]):
             return None
         status = max(found, key=lambda each: (each.stage in _WAITING, each.stage != Stage.OUT_OF_SIGHT))
-        own = status.letter and status.letter.hash
-        steps = [step for step in self._steps() if own is None or getattr(step.event, "hash", own) == own]
-        return replace(status, trail=tuple(sorted(steps, key=lambda step: _ORDER.index(type(step.event)))))
+        return replace(status, trail=self._trail(status.letter))
+
+    def _trail(self, letter: Letter | None) -> tuple[Step, ...]:
+        """Return the steps of this letter in their order. Those of a resent copy follow the original's."""
+        steps = sorted(self._steps(), key=lambda step: _ORDER.index(type(step.event)))
+        if letter is None:
+            return tuple(steps)
+        if (original := self._original(letter)) is None:
+            return tuple(step for step in steps if getattr(step.event, "hash", letter.hash) == letter.hash)
+        before = [step for step in steps if isinstance(step.event, Asked | Relayed)]
+        before += [step for step in steps if getattr(step.event, "hash", None) == original.hash]
+        after = [
+            replace(step, is_copy=True)
+            for step in steps
+            if isinstance(step.event, Closed) or getattr(step.event, "hash", None) == letter.hash
+        ]
+        return (*before, *after)
+
+    def _original(self, letter: Letter) -> Letter | None:
+        """Return the answer of which this letter is a resent copy."""
+        written = (step.event.letter for step in self._trails[MAIN].steps if isinstance(step.event, Written))
+        return next((each for each in written if each.gas and each.without_callback == letter), None)
 
     async def _follow(self, start: Step) -> Status:
         self._status = Status(id=self._id)
@@ -303,12 +322,17 @@ class _Search:
         state = (await views.read_status(self._chains[chain], letter.source, letter.hash)).state
         self._note(chain=chain)
         if state <= LetterState.WAITING:
-            reason = f"it has arrived on {chain_name(chain)}, but nobody has delivered it yet"
+            reason = f"it has arrived on {chain_name(chain)}, and waits for a transaction that delivers it"
             return self._at(Stage.ARRIVED, reason, Action.DELIVER)
         is_done = state == LetterState.DONE
         await trail.find(Delivered, lambda event: event.hash == letter.hash and event.success == is_done)
         if letter.answer and (closed := await trail.find(Closed)):
             self._note(closed=closed[0], expires=None, can_expire=False)
+        if not is_done and self._original(letter):
+            reason = (
+                "the request is closed, but its answer was resent without the callback, which can be repeated"
+            )
+            return self._at(Stage.CALLBACK_FAILED, reason, Action.RETRY)
         if not is_done:
             reason = f"the recipient has no code, reverted, or needed more than {letter.gas:,} gas"
             return self._at(Stage.CALLBACK_FAILED, f"the callback failed: {reason}", Action.RETRY)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.bindings.market.calls import call_data
 from noria.bindings.portal.events import Asked
 from noria.bindings.portal.letters import Letter, LetterKind
 from noria.execution.contract import Portal
@@ -16,6 +17,10 @@ FULFILMENT_GAS: Final = 180_000
 """The callback gas that `Portal` orders from the hub for itself. A relayed request orders only this."""
 EXPIRY_SECONDS: Final = 2 * 86_400
 """The age at which a child's request can expire."""
+CALLBACKS: Final = {
+    LetterKind.MESSAGE: "handleMessage(uint256,address,bytes)",
+    LetterKind.ANSWER: "handleOracleFulfillment(bytes32,bytes,bytes)",
+}
 _COURIER_GAS: Final = 1_400_000
 _FORWARD_GAS: Final = 1_000_000
 
@@ -74,6 +79,13 @@ def resend_call(letter: Letter) -> bytes:
 def take_call(letter: Letter, amount: int) -> bytes:
     """As the recipient of waiting tokens, take `amount` and give up the rest. Needs the fork ``repairs``."""
     return Portal.encode("take", letter.encode(), amount)
+
+
+def callback_data(letter: Letter) -> bytes:
+    """Return the call that `Portal` makes to the recipient of a message or an answer."""
+    if answer := letter.answer:
+        return call_data(CALLBACKS[LetterKind.ANSWER], letter.id, answer.answer, answer.error)
+    return call_data(CALLBACKS[LetterKind.MESSAGE], letter.source, letter.sender, letter.data)
 
 
 def collect_call(who: Address) -> bytes:

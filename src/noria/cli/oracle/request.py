@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import AsyncExitStack
+from collections.abc import Iterator, Mapping
+from contextlib import AsyncExitStack, suppress
 from typing import Annotated, Final
 
 import typer
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccess, ChainAccessError, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal.events import decode_event
 from noria.bindings.portal.letters import MAIN
+from noria.bindings.portal.oversize import CALL_TRACER, Frame, oversize_reason
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.names import KnownChild, find_child, known_children
 from noria.childchain.client.payments import reach_operator
@@ -31,6 +32,7 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.computations.typed_values import show_data
 from noria.oracle.descriptions import published_document
 from noria.oracle.sources.document import SourceDocument
+from noria.portal.diagnosis import explain
 from noria.portal.status import Status, chain_name
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
@@ -76,7 +78,7 @@ def request(
 
 async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[Status]:
     """Search the main chain and the named child, then the known children that can know more."""
-    chains: dict[int, ChainAccess] = {MAIN: main}
+    chains: dict[int, ParentAccess] = {MAIN: main}
     unread = {child.number: child for child in known_children(main.genesis_root) if child.url}
     remedy = "check it, name its child with --child, or name an archive node with --node"
 
@@ -103,6 +105,7 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
             wanted = [each for each in unread.values() if each.number in named or not (found or reference)]
             if sum([await add(child) for child in wanted]):
                 found = await _locate_all(key, chains)
+            found = [await explain(each, chains) for each in found]
         except ChainAccessError as error:  # `reach_operator` would blame the operator.
             raise CommandError(str(error)) from None
     if not found:
@@ -113,18 +116,28 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
     return found
 
 
-async def _locate_all(key: Hash32, chains: dict[int, ChainAccess]) -> list[Status]:
+async def _locate_all(key: Hash32, chains: Mapping[int, ChainAccess]) -> list[Status]:
     ids = [key]
     for number, access in chains.items():
         if (sent := await access.result(key)) is not None:
             ids = [log.topics[1] for log in sent.logs if hasattr(decode_event(log), "id")]
             if not ids:
                 outcome = "has no request or letter" if sent.ok else "reverted, and so sent nothing"
+                if not sent.ok and (reason := await _oversize(access, key)):
+                    outcome += f": {reason}"
                 raise CommandError(f"this transaction on {chain_name(number)} {outcome}")
             break
     if len(ids := list(dict.fromkeys(ids))) > IDS_MAX:
         warn(f"the transaction has {len(ids)} requests and letters: these are the first {IDS_MAX}")
     return [status for each in ids[:IDS_MAX] if (status := await locate(each, chains))]
+
+
+async def _oversize(access: ChainAccess, transaction: Hash32) -> str | None:
+    with suppress(ChainAccessError):  # A node need not trace, or keep the state.
+        if isinstance(access, RpcAccess):
+            name = format_data(transaction)
+            return oversize_reason(await access.ask("debug_traceTransaction", name, CALL_TRACER, kind=Frame))
+    return None
 
 
 def _rows(status: Status, source: SourceDocument | None) -> Iterator[tuple[str, str]]:
@@ -158,6 +171,10 @@ def _rows(status: Status, source: SourceDocument | None) -> Iterator[tuple[str, 
         place = f"block {step.log.block_number:,} of {chain_name(step.chain)}"
         yield "step", f"{step} ({place}, {format_data(step.log.transaction)})"
     yield "done" if status.is_done else "now", status.reason
+    if status.cause:
+        yield "cause", status.cause
+    if status.debt:
+        yield "owed", str(status.debt)
     if status.until:
         yield "until", f"about {format_time(status.until)}"
     if status.expires:

@@ -9,6 +9,7 @@ import re
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
+from noria.primitives.hexes import parse_data
 
 REVERTED: Final = 3
 """Error code of a reverted call. Some nodes use other codes and mention the revert in the message."""
@@ -64,6 +65,14 @@ def _is_final(code: int, message: str) -> bool:
     if code != NO_METHOD and BUSY_WORDS.search(words):
         return False
     return code not in BUSY_CODES or FINAL_WORDS.search(words) is not None
+
+
+def revert_data(error: CallFailed) -> bytes | None:
+    """Return the output of a reverted call, if the node has sent it."""
+    try:
+        return parse_data(error.data) if isinstance(error.data, str) else None
+    except ValueError:
+        return None
 
 
 def is_revert(method: str, error: CallFailed) -> bool:

@@ -16,7 +16,7 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus, WebSocketExce
 from websockets.uri import parse_uri
 
 from noria.bindings.access import CallReverted, ChainAccessError, NotANode
-from noria.client.providers.node_errors import CallFailed, NodeUnreachable, is_revert
+from noria.client.providers.node_errors import CallFailed, NodeUnreachable, is_revert, revert_data
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, socket_url
 from noria.market.requester.errors import closed_port, plain_text
 
@@ -103,7 +103,7 @@ class NodeSocket:
             raise message
         if (error := message.error) is not None:
             failed = CallFailed(method, error.code, plain_text(error.message, 500), error.data)
-            raise CallReverted(failed.reason) if is_revert(method, failed) else failed
+            raise CallReverted(failed.reason, revert_data(failed)) if is_revert(method, failed) else failed
         try:
             return msgspec.json.decode(message.result, type=kind)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as invalid:

@@ -60,6 +60,8 @@ CALLS_MAX: Final = 24
 ADDRESSES_MAX: Final = 32
 """Maximum number of addresses used per miner."""
 NAMES_MAX: Final = 1_000
+TOUCHED_MAX: Final = 1_000
+"""So many accounts, and slots of each, count towards a call's witness."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -119,6 +121,24 @@ class _Contact(msgspec.Struct):
     peer: str
     addresses: list[str]
     relays: tuple[str, ...] = ()
+
+
+class _Touched(msgspec.Struct):
+    address: str
+    storageKeys: list[str]
+
+
+class _AccessList(msgspec.Struct):
+    accessList: list[_Touched]
+
+
+class _SlotProof(msgspec.Struct):
+    proof: list[str]
+
+
+class _Proof(msgspec.Struct):
+    accountProof: list[str]
+    storageProof: list[_SlotProof]
 
 
 class _Facts(msgspec.Struct):
@@ -268,6 +288,21 @@ class RpcAccess:
     async def estimate_gas(self, sender: Address, to: Address, data: bytes, value: int) -> int:
         """Return the gas that a transaction would need; raise `CallReverted` if it would fail."""
         return await self._number("eth_estimateGas", call_object(sender, to, data, value))
+
+    async def witness_bytes(self, to: Address, data: bytes, limit: int) -> int:
+        """Estimate the state that a call reads, up to `limit` bytes. All code of a touched account counts."""
+        request = call_object(None, to, data, 0)
+        listed = await self.ask("eth_createAccessList", request, "latest", kind=_AccessList)
+        slots = {request["to"]: []} | {each.address: each.storageKeys for each in listed.accessList}
+        items: set[str] = set()
+        size = 0
+        for address, keys in itertools.islice(slots.items(), TOUCHED_MAX):
+            found = await self.ask("eth_getProof", address, keys[:TOUCHED_MAX], "latest", kind=_Proof)
+            items.update(found.accountProof, *(each.proof for each in found.storageProof))
+            items.add(await self.ask("eth_getCode", address, "latest", kind=str))
+            if (size := sum(len(each) // 2 for each in items)) >= limit:
+                break
+        return min(size, limit)
 
     async def send(self, raw: bytes) -> Hash32:
         """Send a signed transaction; raise `TransactionRefused` if it is rejected. Resending is harmless."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from noria.bindings.access import ChainAccess
+from noria.bindings.access import ChainAccess, ParentAccess
 from noria.bindings.access_json import decode_log
 from noria.bindings.portal.events import decode_step
 from noria.bindings.portal.letters import Letter
@@ -15,6 +15,7 @@ from noria.execution.system_contracts import CHAIN_HUB, PORTAL
 from noria.node.explorer.reader import SEARCHED_BLOCKS, ChainReader
 from noria.oracle.descriptions import published_document
 from noria.oracle.hub.views import has_oracle
+from noria.portal.diagnosis import explain
 from noria.portal.status import Step
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
@@ -36,11 +37,11 @@ async def latest(reader: ChainReader, chain: int) -> dict[str, Any]:
     return {"letters": list(rows.values()), "fromBlock": first}
 
 
-async def one(id: Hash32, chains: Mapping[int, ChainAccess]) -> dict[str, Any] | None:
+async def one(id: Hash32, chains: Mapping[int, ParentAccess]) -> dict[str, Any] | None:
     """Return the status of an id, or None if the recent blocks do not have it."""
     since = {n: max((await each.head()).number - SEARCHED_BLOCKS, 0) for n, each in chains.items()}
     status = await locate(id, chains, since)
-    return None if status is None else status.fields() | {"here": max(chains)}
+    return None if status is None else (await explain(status, chains)).fields() | {"here": max(chains)}
 
 
 async def source(access: ChainAccess, name: Hash32) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec import Raw
 
-from noria._core import CallResult, Engine
+from noria._core import CallResult, Engine, NoriaError, Tracer
 from noria.rpc.context import Context
 from noria.rpc.dispatch import rpc_error
 from noria.rpc.errors import RpcError, response_too_large, reverted, server_error, timed_out
@@ -33,6 +33,8 @@ from noria.rpc.params import (
 from noria.rpc.registry import Registry
 
 registry: Final = Registry()
+
+TRACE_BYTES_MAX: Final = 1 << 20
 
 T = TypeVar("T")
 _Text = str | Coroutine[Any, Any, str]
@@ -255,7 +257,33 @@ async def estimate_gas(
         return hex(gas)
     if result.status == "halt" and result.error.startswith("out of gas"):
         raise server_error(f"gas required exceeds allowance ({result.gas_used})")
-    raise failed_execution(result)
+    error = failed_execution(result)
+    is_silent = result.status == "revert" and not result.output
+    if is_silent and (
+        reason := await _oversize(context, transaction, block, state_overrides, block_overrides)
+    ):
+        error.message += f": {reason}"
+    raise error
+
+
+async def _oversize(
+    context: Context,
+    transaction: bytes,
+    block: BlockRef,
+    state_overrides: bytes | None,
+    block_overrides: bytes | None,
+) -> str | None:
+    """Supply the reason that `Portal` omits for data that is too long. A child's code can never change."""
+    from noria.bindings.portal.oversize import CALL_TRACER, Frame, oversize_reason
+
+    tracer = Tracer(context.node.engine, msgspec.json.encode(CALL_TRACER), max_bytes=TRACE_BYTES_MAX)
+    try:
+        trace = await _execute(
+            context, None, tracer.call, transaction, block, state_overrides, block_overrides
+        )
+        return oversize_reason(msgspec.json.decode(trace, type=Frame))
+    except (NoriaError, RecursionError):
+        return None
 
 
 @registry.method("eth_createAccessList", an_object("Access list result"))

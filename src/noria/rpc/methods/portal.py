@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Any, Final, TypeVar
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.node.explorer.reader import ChainReader
 from noria.primitives.types import Hash32
@@ -22,9 +22,9 @@ def _reader(context: Context) -> ChainReader:
     return ChainReader(ExecutionAccess(context.node.chain), context.node.chain)
 
 
-def _chains(context: Context) -> dict[int, ChainAccess]:
+def _chains(context: Context) -> dict[int, ParentAccess]:
     """Return the main chain, and the node's child if it has one."""
-    own, child = _reader(context).access, context.node.child
+    own, child = ExecutionAccess(context.node.chain), context.node.child
     return {0: own} if child is None else {0: child.replica.access, child.replica.child: own}
 
 

@@ -24,7 +24,7 @@ import {
 } from "../widgets.js";
 import { transactionLink } from "./transaction.js";
 
-const WORRYING = /^(no_|callback_failed)/;
+const WORRYING = /^(no_|callback_failed|too_much_state)/;
 const KINDS = { request: "Request", message: "Message", tokens: "Token transfer", letter: "Letter" };
 
 export function letters() {
@@ -90,6 +90,7 @@ async function state(found) {
     tone,
     [`${KINDS[found.kind]}: `, untrusted(found.reason), "."],
     [
+      found.cause && ["A trial shows: ", untrusted(found.cause), "."],
       found.until && ["The wait ends at about ", time(found.until), "."],
       found.expires && ["Any account can expire it from ", time(found.expires), "."],
       found.command && ["Next: ", found.here === 0 ? await command(found.command) : copyable(found.command)],
