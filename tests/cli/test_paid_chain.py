@@ -53,6 +53,7 @@ PAYING = {
     "child leave": f"shop {SIGNED}",
     "child force": f"shop send {ANYONE} 1NOR {SIGNED}",
     "child deliver": f"1 --chain 1 {SIGNED}",
+    "child collect": SIGNED,
     "child start": f"shop --port 0 {SIGNED}",
     "child follow": f"shop --port 0 --challenge {SIGNED}",
     "child take": f"shop --port 0 {SIGNED}",

@@ -2,19 +2,29 @@
 
 import asyncio
 import json
+import os
+import pty
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from noria.bindings.market.calls import call_data
+from noria.bindings.portal.calls import ask_call
+from noria.bindings.portal.views import read_owed
+from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.cli.oracle.loading import load_source
 from noria.client.providers.rpc_access import RpcAccess
+from noria.execution.system_contracts import PORTAL
 from noria.portal.tracking import locate
+from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data
 from noria.primitives.types import NOR
 from tests.childchain.operator.test_node_commands import refused, running
 from tests.childchain.scenarios.processes import until
-from tests.cli.command import noria, noria_dev, rpc
-from tests.portal.farm import ALICE, Chain
+from tests.cli.command import LIMIT_SECONDS, NORIA, noria, noria_dev, rpc
+from tests.portal.farm import ALICE, GAS, Chain
+from tests.portal.test_diagnosis import PAUSED
 
 pytestmark = pytest.mark.long
 MODEL = f"{Path(__file__).parents[2]}/examples/insurer/damage.py:price"
@@ -48,3 +58,48 @@ async def test_the_courier_serves_a_budget_and_a_user_the_rest(tmp_path):
                 assert (await locate(paying.id, {0: main, 1: child.access})).is_done
                 status = await alice("deliver", format_data(cheap.id), "--yes")
                 assert (status["done"], status["answer"]) == (True, format_data(b"wet"))
+                await explains_a_failure_and_collects(child, model, machine, alice)
+                await asyncio.to_thread(asks_before_a_dead_end, machine, key)
+
+
+async def explains_a_failure_and_collects(child, model, machine, alice):
+    async def request(id):
+        words = ("oracle", "request", format_data(id), "--child", "farm")
+        return await asyncio.to_thread(noria, *words, environment=machine)
+
+    moody = await child.install("moody")
+    await child.send(call_data("fail(bytes,bool)", PAUSED, False), to=moody)
+    ask = ask_call(model.name, b"", GAS, moody)
+    [asked] = await child.send(call_data("run(address,bytes)", PORTAL, ask), NOR, moody)
+    await until("the refund is refused", lambda: read_owed(child.access, moody))
+    shown = (await request(asked.id)).stdout
+    assert 'the callback reverts with "the market is paused"' in shown
+    assert f"noria child collect --account {checksum_address(moody)} --child 1" in shown
+    collected = await alice("collect", "--account", format_data(moody), "--child", "farm")
+    assert await child.access.balance(moody) == int(collected["wei"]) > NOR // 2
+
+    too_long = ask_call(model.name, bytes(1_025), GAS, moody)
+    with pytest.raises(TransactionReverted) as reverted:
+        await TransactionSender(child.access, ALICE).send_call(PORTAL, too_long, gas=GAS)
+    assert "at most 1,024 bytes" in (await request(reverted.value.result.transaction)).stderr
+
+
+def asks_before_a_dead_end(machine, key):
+    words = ["deposit", "farm", "1 NOR", "--recipient", f"0x{0xDEAD:040x}", "--no-wait"]
+    words += ["--private-key-file", str(key)]
+    refused(machine, 1, "--yes", *words)
+    keyboard, terminal = pty.openpty()
+    try:
+        os.write(keyboard, b"y\n")
+        done = subprocess.run(
+            [*NORIA, "child", *words],
+            env=os.environ | machine,
+            stdin=terminal,
+            stdout=subprocess.PIPE,
+            stderr=terminal,
+            timeout=LIMIT_SECONDS,
+        )
+        assert (done.returncode, b"waits in the inbox" in done.stdout) == (0, True)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)

@@ -20,7 +20,7 @@ ARGUMENTS = PAYING | {
 NEEDING = {
     *("send", "program publish", "oracle post", "oracle fund", "oracle claim", "oracle mirror"),
     *("child deposit", "child withdraw", "child claim", "child leave", "child force", "child deliver"),
-    *("child follow", "child retire"),
+    *("child collect", "child follow", "child retire"),
     *("data ask", "data publish", "data serve", "data price", "data close"),
     *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close", "app exec"),
 }

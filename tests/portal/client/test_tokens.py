@@ -211,8 +211,8 @@ async def test_a_token_that_refuses_is_a_problem_and_holds_up_no_other(alice):
     await bring(alice, dollar, "1")
     await behave(alice, frozen, REVERT)
     with pytest.raises(DepositRefused, match="none was sent"):
-        await tokens.deposit(alice, frozen, "1", alice.address)
-    departure, [arrived], [(token, amount)] = await leave(alice)
+        await tokens.deposit(alice, frozen, "1", alice.address, allow_contract=True)
+    departure, [arrived], [(token, amount)] = await leave(alice, allow_refused=True)
     assert (arrived.token.address, token.address, amount) == (dollar, frozen, 10**18)
     assert "did not arrive" in departure.problems[0]
     await behave(alice, frozen, 0)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from noria.bindings.sending import SEND_SECONDS
 from noria.childchain.client.entries import entry_price, pay_entry, try_free
-from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, UnsafeRecipient
+from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed
+from noria.childchain.client.recipients import check_child_recipient
 from noria.childchain.client.session import Session, final_child
 from noria.childchain.follower.service import Duty, Follower
 from noria.childchain.follower.waits import Wait
@@ -16,13 +17,6 @@ from noria.execution.system_contracts import is_reserved
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Hash32
-
-_DELEGATION = b"\xef\x01\x00"
-
-
-def is_contract(code: bytes) -> bool:
-    """Return whether an account has no key. One that delegates (EIP-7702) has the same key on every chain."""
-    return bool(code) and not code.startswith(_DELEGATION)
 
 
 async def deposit(session: Session, amount: int, to: Address, *, allow_contract: bool = False) -> Hash32:
@@ -61,12 +55,8 @@ async def check_deposit(session: Session, to: Address, allow_contract: bool) -> 
             f"the operator of {label} has committed a false batch ({replica.fault}): get your money out "
             f"with {session.command('leave')}"
         )
-    has_code = bool(replica.engine.code(replica.safe.hash, to))
-    if not allow_contract and not has_code and is_contract(await session.access.code(to)):
-        raise UnsafeRecipient(
-            f"{checksum_address(to)} is a contract on the main chain but not on {label}, where someone else "
-            "could gain control of it: choose another recipient, or insist with --yes (allow_contract=True)"
-        )
+    if not allow_contract:
+        await check_child_recipient(session, to)
     return state
 
 

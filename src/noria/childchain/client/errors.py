@@ -18,7 +18,7 @@ class DepositRefused(ChildError):
 
 
 class UnsafeRecipient(DepositRefused):
-    """The recipient is a contract on one chain and not on the other."""
+    """Money or tokens could be lost at this recipient. ``allow_contract=True`` sends them anyway."""
 
 
 class OperatorFailed(ChildError):
@@ -27,6 +27,10 @@ class OperatorFailed(ChildError):
 
 class LeftOut(ChildError):
     """The child took a forced transaction from its inbox without running it."""
+
+
+class NoRoom(LeftOut):
+    """A transaction reads more code and storage than a forced one may."""
 
 
 class ClaimRefused(ChildError):

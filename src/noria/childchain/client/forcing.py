@@ -8,7 +8,7 @@ from typing import Final
 from noria._core import InvalidTransaction, Transaction, check_child_transaction, decode_transaction
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.childchain.client.entries import entry_price, pay_entry
-from noria.childchain.client.errors import ChildError, LeftOut
+from noria.childchain.client.errors import ChildError, LeftOut, NoRoom
 from noria.childchain.client.holdings import Committed, Forced, Holdings
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
@@ -116,7 +116,7 @@ async def push(
         if (outcome := session.replica.outcome(tries[-1].index)) is None:
             return await await_entry(session, follower, tries[-1])
         if outcome.left_out != "room" or room is not None or tries[-1].room == MAX_ROOM:
-            raise LeftOut(
+            raise (NoRoom if outcome.left_out == "room" else LeftOut)(
                 f"{session.child.label} left out the forced transaction: {outcome.reason}. Correct this and "
                 f"force it again; anyone can still run this one while its nonce {transaction.nonce} is unused"
             )
@@ -213,6 +213,6 @@ def _measure(session: Session, transaction: Transaction) -> int:
     except InvalidTransaction as error:
         if error.args[0] in ("nonce-too-high", "insufficient-funds"):
             return UNMEASURED_ROOM
-        raise LeftOut(
+        raise (NoRoom if error.args[0] == "room" else LeftOut)(
             f"{session.child.label} would leave out the transaction, so it was not sent: {error.args[-1]}"
         ) from None

@@ -75,6 +75,8 @@ class Session:
         Receives each step.
     clock
         The present in Unix seconds. The head of an idle development chain is older.
+    ask
+        Puts a question to the user, if there is a terminal.
     """
 
     def __init__(
@@ -84,9 +86,11 @@ class Session:
         key: PrivateKey,
         report: Report,
         clock: Callable[[], float] = time.time,
+        ask: Callable[[str], bool] | None = None,
     ) -> None:
         self.replica, self.access, self.history = replica, replica.access, replica.history
         self.child, self.key, self.report = child, key, report
+        self.ask = ask
         self.holdings = Holdings(replica, key.address)
         self._clock, self._ahead_seconds = clock, 0
         self._sender = parent_sender(self.access, key)
@@ -110,6 +114,10 @@ class Session:
     def command(self, verb: str) -> str:
         """Quote a command for this child, for a remedy."""
         return f"`noria child {verb} {self.child.reference}`"
+
+    def agrees(self, question: str) -> bool:
+        """Return whether there is a user who says yes."""
+        return self.ask is not None and self.ask(question)
 
     async def call_hub(self, action: str, data: bytes, value: int = 0) -> TransactionResult:
         """Send a transaction to the hub and wait for its block."""

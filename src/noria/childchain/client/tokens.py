@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from msgspec.json import decode
@@ -14,6 +14,7 @@ from noria._core import InvalidRequest
 from noria.bindings.access_json import LogJson, call_object, decode_log
 from noria.bindings.portal.events import Written, decode_event, topic_of
 from noria.bindings.portal.letters import MAIN, Letter
+from noria.bindings.portal.tokens import ERC20, child_address
 from noria.bindings.portal.views import LetterState, read_status
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.holdings import PAGE
@@ -25,7 +26,6 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import DECIMALS
 from noria.primitives.types import UINT256_MAX, ZERO_HASH, Address, Hash32
 
-ERC20: Final = Contract("PortalToken")
 LOGS_MAX: Final = 50_000
 """More than one block of a child can hold."""
 
@@ -37,6 +37,11 @@ class Token:
     address: Address
     symbol: str
     decimals: int
+
+    @property
+    def child_address(self) -> Address:
+        """Its address on every child, which a wallet there needs."""
+        return child_address(self.address)
 
     @classmethod
     def named(cls, address: Address, symbol: bytes, decimals: int) -> Token:
@@ -56,10 +61,14 @@ class Token:
             raise ChildError(f"the amount is {'too large' if amount else 'zero'}: send another")
         return amount
 
+    def number(self, amount: int) -> str:
+        """Return an amount exactly, as `parse` reads it."""
+        whole, fraction = divmod(amount, 10**self.decimals)
+        return f"{whole}.{fraction:0{self.decimals}d}".rstrip("0").rstrip(".")
+
     def format(self, amount: int) -> str:
         """Return an amount exactly, with the symbol and the address."""
-        whole, fraction = divmod(amount, 10**self.decimals)
-        return f"{whole}.{fraction:0{self.decimals}d}".rstrip("0").rstrip(".") + f" {self}"
+        return f"{self.number(amount)} {self}"
 
     def __str__(self) -> str:
         return f"{self.symbol} ({checksum_address(self.address)})"
@@ -75,12 +84,13 @@ class Transfer:
     target: int
     sender: Address
     recipient: Address
+    letter: Letter | None = field(default=None, compare=False, repr=False)
 
     @classmethod
     def of(cls, letter: Letter, token: Token) -> Transfer:
         """Describe a letter that carries this token."""
         amount = letter.tokens.amount if letter.tokens else 0
-        return cls(letter.id, token, amount, letter.target, letter.sender, letter.recipient)
+        return cls(letter.id, token, amount, letter.target, letter.sender, letter.recipient, letter)
 
     def command(self, child: str | int) -> str:
         """Quote the command that completes it."""

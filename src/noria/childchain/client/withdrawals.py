@@ -8,13 +8,13 @@ from typing import Final
 from noria._core import Transaction
 from noria.bindings.access import EventLog
 from noria.childchain.client.claims import COMMIT_SECONDS, Claim, advance_claim
-from noria.childchain.client.deposits import is_contract
-from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, UnsafeRecipient
+from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed
 from noria.childchain.client.forcing import enqueue, push, sign_forced, succeeded
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator, sign_payment, submit
 from noria.childchain.client.progress import Step
-from noria.childchain.client.session import Session, final_child
+from noria.childchain.client.recipients import contract_danger, insist, is_contract, keyless_danger
+from noria.childchain.client.session import Session, final_child, open_replica
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
@@ -102,7 +102,7 @@ async def check_destination(
     session: Session, recipient: Address, target: KnownChild | None, allow_contract: bool
 ) -> None:
     """Raise `ChildError` if a withdrawal could be lost at this recipient."""
-    replica, shown = session.replica, checksum_address(recipient)
+    shown = checksum_address(recipient)
     if recipient == GATEWAY or not any(recipient) or (target is not None and is_reserved(recipient)):
         raise ChildError(f"nobody can spend money at {shown}: choose another recipient")
     if target is not None:
@@ -110,9 +110,19 @@ async def check_destination(
             raise ChildError(f"the money is already on {target.label}: omit --to to reach the main chain")
         if (await final_child(session.access, target)).operator is None:
             raise DepositRefused(f"{target.label} has no operator: omit --to to reach the main chain")
+    if not allow_contract and (danger := await _danger(session, recipient, target)):
+        insist(session, danger)
+
+
+async def _danger(session: Session, recipient: Address, target: KnownChild | None) -> str | None:
+    replica = session.replica
     codes = (replica.engine.code(replica.safe.hash, recipient), await session.access.code(recipient))
-    if not allow_contract and any(map(is_contract, codes)):
-        raise UnsafeRecipient(
-            f"{shown} is a contract, which may reject the money or have another owner at the destination: "
-            "choose another recipient, or insist with --yes (allow_contract=True)"
+    if any(map(is_contract, codes)):
+        return (
+            f"{checksum_address(recipient)} is a contract, which may reject what arrives, never give it "
+            "back, or have another owner at the destination"
         )
+    if (danger := keyless_danger(recipient)) or target is None or recipient == session.key.address:
+        return danger
+    async with open_replica(session.access, target, session.report) as destination:
+        return await contract_danger(destination, target.label, recipient)

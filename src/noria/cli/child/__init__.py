@@ -24,6 +24,9 @@ COMMANDS: Final = {
     "deliver": Lazy(
         "child.deliver:deliver", "Carry one request or letter to its end, in place of the courier."
     ),
+    "collect": Lazy(
+        "child.collect:collect", "Have Portal pay a refund or change that its recipient refused."
+    ),
     "start": Lazy(
         "child.node_commands:start", "Create a child chain and operate it, or continue with an existing one."
     ),

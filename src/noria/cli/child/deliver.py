@@ -18,7 +18,7 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, connected
 from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import show
+from noria.cli.shared.output import note, show
 from noria.portal.client import delivery
 from noria.portal.status import Status
 from noria.portal.tracking import locate
@@ -54,7 +54,13 @@ def deliver(
         bool, typer.Option("--force", help="Do not rely on the operator or its courier.")
     ] = False,
     wait: Annotated[bool, typer.Option(help="Wait for the panel, the operator and the window.")] = True,
-    yes: Annotated[bool, typer.Option("--yes", help="Pay a high price that no budget covers.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Pay a high price, resend an answer or give up tokens unasked.")
+    ] = False,
+    take: Annotated[
+        str | None,
+        typer.Option(help="Take so many of your stuck tokens, and give up the rest.", metavar="AMOUNT"),
+    ] = None,
     parent: ParentOption = None,
     keys: KeyOptions,
     json_output: JsonOption = False,
@@ -76,7 +82,12 @@ def deliver(
             status.chain and not status.is_done and f"noria child deliver {text} --child {status.chain}"
         )
         remedy = "" if status.is_done else f"; continue with `{following or status.command()}`"
-        show(json_output, f"{status.kind} {format_data(id)}: {status.reason}{remedy}", **status.fields())
+        cause = f" ({status.cause})" if status.cause else ""
+        show(
+            json_output, f"{status.kind} {format_data(id)}: {status.reason}{cause}{remedy}", **status.fields()
+        )
+        if status.debt:
+            note(str(status.debt))
 
     async def find_child() -> int | None:
         """Return the child of the id, or do what is due if only the main chain is concerned."""
@@ -91,7 +102,9 @@ def deliver(
             return None
 
     async def operation(session: Session) -> None:
-        finish(await delivery.deliver(session, id, gas=gas, forced=force, wait=wait, allow_loss=yes))
+        finish(
+            await delivery.deliver(session, id, gas=gas, forced=force, wait=wait, allow_loss=yes, take=take)
+        )
 
     if child := chain or asyncio.run(find_child()):
         run_session(str(child), parent, key, operation, "what was sent stays valid; run the command again")

@@ -19,7 +19,7 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import show
+from noria.cli.shared.output import note, show, warn
 from noria.portal.client import leaving, tokens
 from noria.portal.client.delivery import deliver
 from noria.primitives.addresses import checksum_address
@@ -41,7 +41,7 @@ RecipientOption = Annotated[
     str | None,
     typer.Option(help="Account that gets the money.", metavar="ADDRESS", show_default="the sender"),
 ]
-YesOption = Annotated[bool, typer.Option("--yes", help="Accept a contract as the recipient.")]
+YesOption = Annotated[bool, typer.Option("--yes", help="Accept a recipient at which it could be lost.")]
 
 
 @app.command(epilog=examples('noria child deposit shop "5 NOR"', "noria child deposit shop 12.5 --token 0x…"))
@@ -183,6 +183,9 @@ def leave(
             help="Take out only this token. May be repeated.", metavar="ADDRESS", show_default="all"
         ),
     ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Also send tokens that refuse the account on the main chain.")
+    ] = False,
     parent: ParentOption = None,
     keys: KeyOptions,
     json_output: JsonOption = False,
@@ -193,7 +196,9 @@ def leave(
     interrupt and repeat it. First take them out of contracts with `noria child force`.
     """
     key, chosen = keys.key(), [address_option(each, "--token") for each in token or ()]
-    left, moved, staying = run_session(child, parent, key, lambda each: leaving.leave(each, chosen), REPEAT)
+    left, moved, staying = run_session(
+        child, parent, key, lambda each: leaving.leave(each, chosen, allow_refused=yes), REPEAT
+    )
     lines = [*map(str, left.claims), *(_arrival(each, "the main chain") for each in moved)]
     lines += [f"{each.format(amount)} stays behind" for each, amount in staying]
     if not lines:
@@ -226,8 +231,12 @@ async def _complete(
     text = f"{transfer} is under way; if nobody else completes the transfer, run {command}"
     if wait:
         session.report(Step(f"sent {transfer}", f"after an interruption, continue with {command}"))
-        await deliver(session, transfer.id, forced=forced)
+        if cause := (await deliver(session, transfer.id, forced=forced)).cause:
+            warn(cause)
         text = _arrival(transfer, session.child.label if transfer.target else "the main chain")
+    if transfer.target:
+        local = checksum_address(transfer.token.child_address)
+        note(f"on {session.child.label}, the token's address is {local}")
     show(json_output, text, arrived=wait, **transfer_fields(transfer))
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import sys
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -14,6 +16,7 @@ from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import Session, open_replica
 from noria.childchain.client.tokens import Token, Transfer
 from noria.childchain.messages import Message
+from noria.cli.shared.errors import one_line
 from noria.cli.shared.node_access import connected
 from noria.node.logs import configure_logging
 from noria.primitives.keys import PrivateKey
@@ -29,12 +32,13 @@ def run_session(
     interrupted: str,
 ) -> _T:
     """Run an operation. After Ctrl-C, `interrupted` tells the user how to continue."""
+    ask = _ask if sys.stdin.isatty() and sys.stderr.isatty() else None
 
     async def run() -> _T:
         async with connected(parent, pays=True, child=reference) as access:
             child = find_child(access.genesis_root, reference)
             async with open_replica(access, child, print_step) as replica:
-                return await operation(Session(replica, child, key, print_step))
+                return await operation(Session(replica, child, key, print_step, ask=ask))
 
     configure_logging("warning")
     try:
@@ -42,6 +46,15 @@ def run_session(
     except KeyboardInterrupt:
         typer.echo(f"interrupted: {interrupted}", err=True)
         raise
+
+
+def _ask(question: str) -> bool:
+    # The event loop's handler would only cancel a task, and leave the question open.
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        return typer.confirm(one_line(f"warning: {question}"), err=True)
+    finally:
+        signal.signal(signal.SIGINT, handler)
 
 
 def message_fields(message: Message) -> dict[str, object]:
@@ -56,7 +69,13 @@ def message_fields(message: Message) -> dict[str, object]:
 
 def token_fields(token: Token, amount: int) -> dict[str, object]:
     """Describe an amount of a token for `show`. `units` counts its smallest unit."""
-    return {"token": token.address, "symbol": token.symbol, "decimals": token.decimals, "units": str(amount)}
+    return {
+        "token": token.address,
+        "child_token": token.child_address,
+        "symbol": token.symbol,
+        "decimals": token.decimals,
+        "units": str(amount),
+    }
 
 
 def transfer_fields(transfer: Transfer) -> dict[str, object]:

@@ -4,17 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from dataclasses import asdict, replace
 from typing import Annotated, Final
 
 import typer
 
-from noria.childchain.client.names import check_name, find_child, known_children, lookup_child, remember_child
+from noria.childchain.client.names import (
+    KnownChild,
+    check_name,
+    find_child,
+    known_children,
+    lookup_child,
+    remember_child,
+)
 from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import final_child, open_replica
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.hub.views import read_child, read_count
+from noria.childchain.replica.chain import Replica
 from noria.cli.child.session import message_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import ParentOption
 from noria.cli.shared.errors import CommandError, one_line
@@ -24,10 +33,13 @@ from noria.cli.shared.node_access import JsonOption, address_option, connected
 from noria.cli.shared.output import note, show
 from noria.client.wallet import open_wallet
 from noria.node.logs import configure_logging
+from noria.portal.client.debts import read_debts
+from noria.portal.client.tokens import stuck_transfers
+from noria.portal.status import Debt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.times import format_duration
-from noria.primitives.types import Address
+from noria.primitives.types import Address, Hash32
 
 app = typer.Typer()
 LISTED_MAX: Final = 200
@@ -58,14 +70,26 @@ def status(
         asyncio.run(_list(parent, json_output))
         return
     address = open_wallet(report=note).address if account is None else address_option(account, "--account")
-    found = asyncio.run(read_child_status(parent, child, address))
+
+    async def read() -> tuple[ChildStatus, list[Debt], dict[Hash32, str]]:
+        async with _opened(parent, child) as (replica, known):
+            found = await read_status(replica, known, address, time.time())
+            return (
+                found,
+                await read_debts(replica, address),
+                await stuck_transfers(replica.access, found.transfers),
+            )
+
+    found, debts, stuck = asyncio.run(read())
     fields = asdict(found)
     for name in ("bond", "locked", "deposit_room", "price", "balance", "arriving"):
         fields[f"{name}_wei"] = None if (wei := fields.pop(name)) is None else str(wei)
     fields["withdrawals"] = [message_fields(each) | {"seconds": left} for each, left in found.withdrawals]
     fields["tokens"] = [token_fields(*each) for each in found.tokens]
-    fields["transfers"] = [transfer_fields(each) for each in found.transfers]
-    show(json_output, "\n".join(f"{name:<12} {one_line(text)}" for name, text in _rows(found)), **fields)
+    fields["transfers"] = [transfer_fields(each) | {"cause": stuck.get(each.id)} for each in found.transfers]
+    fields["owed"] = [each.fields() for each in debts]
+    rows = [*_rows(found, stuck), *(("owed", str(each)) for each in debts)]
+    show(json_output, "\n".join(f"{name:<12} {one_line(text)}" for name, text in rows), **fields)
 
 
 @app.command(epilog=examples("noria child add shop 1 --url http://127.0.0.1:8601"))
@@ -94,14 +118,20 @@ def add(
 
 async def read_child_status(parent: str | None, reference: str, account: Address) -> ChildStatus:
     """Rebuild a child from the main chain, and read its state and an account's money."""
+    async with _opened(parent, reference) as (replica, child):
+        return await read_status(replica, child, account, time.time())
+
+
+@asynccontextmanager
+async def _opened(parent: str | None, reference: str) -> AsyncIterator[tuple[Replica, KnownChild]]:
     configure_logging("warning")
     async with connected(parent) as access:
         child = find_child(access.genesis_root, reference)
         async with open_replica(access, child, print_step) as replica:
-            return await read_status(replica, child, account, time.time())
+            yield replica, child
 
 
-def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
+def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, str]]:
     yield "child", f"{found.name} (number {found.number})" if found.name else str(found.number)
     yield "chain id", str(found.chain_id)
     leaving = f"about {format_duration(found.leave_seconds)}" if found.leave_seconds else "a few blocks"
@@ -131,10 +161,12 @@ def _rows(found: ChildStatus) -> Iterator[tuple[str, str]]:
         due = f"final in {format_duration(seconds)}" if seconds else "ready for `noria child claim`"
         yield "withdrawal", f"number {message.index}, {exact_amount(message.value)}: {due}"
     for token, amount in found.tokens:
-        yield "token", token.format(amount)
+        yield "token", f"{token.format(amount)}, at {checksum_address(token.child_address)} on the child"
     for each in found.transfers:
         way = "to the child" if each.target else "to the main chain"
         yield "transfer", f"{each} {way}: {each.command(found.name or found.number)} completes it"
+        if each.id in stuck:
+            yield "stuck", stuck[each.id]
 
 
 async def _list(parent: str | None, json_output: bool) -> None:

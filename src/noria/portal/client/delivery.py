@@ -11,27 +11,33 @@ from functools import partial
 from typing import Final, NoReturn
 
 from noria._core import Transaction
-from noria.bindings.access import CallReverted, ChainAccess, ParentAccess
+from noria.bindings.access import CallReverted, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
-from noria.bindings.portal.letters import MAIN
+from noria.bindings.portal.calls import take_call
+from noria.bindings.portal.letters import MAIN, Letter, Tokens
+from noria.bindings.portal.views import has_repairs
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.bindings.transactions import with_margin
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client import forcing
 from noria.childchain.client.claims import COMMIT_SECONDS, OPERATOR_FIRST_SECONDS, advance_claim
-from noria.childchain.client.errors import ChildError
+from noria.childchain.client.errors import ChildError, NoRoom
 from noria.childchain.client.payments import reach_operator, send_payment, sign_payment
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report, Session
+from noria.childchain.client.tokens import read_tokens
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.periods import force_end
 from noria.childchain.operator.execution import ChildExecution
-from noria.childchain.rules import MAX_ROOM
+from noria.childchain.rules import MAX_PROOF_BYTES, MAX_ROOM
 from noria.execution.system_contracts import PORTAL
+from noria.portal.courier.resending import can_resend, resend, resend_price
+from noria.portal.diagnosis import UPGRADE, callback_problem, explain, most_takeable, release_problem
 from noria.portal.status import Action, Stage, Status
 from noria.portal.steps import portal_call, reach_time
 from noria.portal.tracking import locate
+from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
@@ -56,6 +62,7 @@ async def deliver(
     forced: bool = False,
     wait: bool = True,
     allow_loss: bool = False,
+    take: str | None = None,
 ) -> Status:
     """Carry a request or letter until it is done, or has gone to another child. Raises `ChildError`.
 
@@ -68,13 +75,23 @@ async def deliver(
     wait
         If False, return at the first wait that needs another party.
     allow_loss
-        Also pay more than `UNREPAID_MAX_WEI` for a step that a courier skips.
+        Also pay more than `UNREPAID_MAX_WEI` for a step that a courier skips, resend an answer whose
+        callback uses too much state, and give up what `take` leaves, all without a question.
+    take
+        An amount such as ``"12.4"``. If the whole of the account's tokens cannot be released, take so many,
+        and give up the rest.
     """
-    delivery = _Delivery(session, id, gas, forced, allow_loss)
+    delivery = _Delivery(session, id, gas, forced, allow_loss, take)
 
     async def advance(follower: Follower) -> Status | Wait | None:
-        outcome = await delivery.advance(follower)
-        return delivery.status if isinstance(outcome, Wait) and delivery.status and not wait else outcome
+        try:
+            outcome = await delivery.advance(follower)
+        except NoRoom:
+            await delivery.lighten()
+            return None
+        if isinstance(outcome, Wait) and not wait:
+            outcome = delivery.status or outcome
+        return await delivery.explained(outcome) if isinstance(outcome, Status) else outcome
 
     delivery.is_patient = wait and not forced
     return await session.until(advance, LEAVER_DUTIES)
@@ -86,13 +103,20 @@ async def deliver_on_main(
     """Take the step that is due for a request of the main chain, and return its new status."""
     if status.action is not None:
         await _call_main(access, parent_sender(access, key), status, MAIN, gas, report)
-    return await locate(status.id, {MAIN: access}) or status
+    return await explain(await locate(status.id, {MAIN: access}) or status, {MAIN: access})
 
 
 class _Delivery:
-    def __init__(self, session: Session, id: Hash32, gas: int | None, forced: bool, allow_loss: bool) -> None:
+    def __init__(
+        self, session: Session, id: Hash32, gas: int | None, forced: bool, allow_loss: bool, take: str | None
+    ) -> None:
         self._session, self._id, self._gas = session, id, gas
         self._is_forcing, self._allow_loss = forced, allow_loss
+        self._take = take
+        self._too_heavy: set[Action] = set()
+        """The calls on the child that use too much state."""
+        self._has_resent = False
+        self._last_action: Action | None = None
         self._sender = parent_sender(session.access, session.key)
         self._forced: tuple[Transaction, int | None] | None = None
         self._deadlines: dict[object, int] = {}
@@ -110,6 +134,8 @@ class _Delivery:
             return await self._await_beginning(follower)
         if status.is_done or status.chain not in (MAIN, child):
             return status
+        if self._has_resent and status.action is Action.RETRY:
+            return status  # The callback is as heavy as before.
         if self._forced is not None:
             if session.holdings.committed(self._forced[0].hash) is None:
                 return await forcing.push(session, follower, *self._forced)
@@ -122,16 +148,70 @@ class _Delivery:
                 session, follower, status.message.index
             )
             return outcome if isinstance(outcome, Wait) else None
-        if status.letter is not None and status.chain == child:
+        if status.letter is not None and status.chain == child and status.action not in self._too_heavy:
             return await self._on_child(status) if status.action else await self._await_inbox(status)
-        is_overdue = status.expires is not None and session.now() >= status.expires
-        if is_overdue and status.action is not Action.FORWARD:
+        if self._may_expire(status) and status.action is not Action.FORWARD:
             return await self._on_child(replace(status, action=Action.EXPIRE))
+        if status.chain == child and status.action in self._too_heavy:
+            await self.lighten()
+            return None
         if status.action is None:
             if not status.is_covered or status.stage is Stage.NO_PANEL:
                 self._fail(status.reason)
             return Wait("waiting for the answer", status.reason)
         return self._courier_first(status) or await self._on_main(status)
+
+    async def explained(self, status: Status) -> Status:
+        """Add what a trial shows on the main chain, or in the child's committed state."""
+        session = self._session
+        async with ChildExecution(session.replica.engine) as chain:
+            return await explain(status, {MAIN: session.access, session.child.number: ExecutionAccess(chain)})
+
+    async def lighten(self) -> None:
+        """Find another way after a call on the child has proved too heavy, or raise `ChildError`."""
+        session, status, action = self._session, self.status, self._last_action
+        assert status is not None
+        assert action is not None
+        self._forced = None
+        self._too_heavy.add(action)
+        if action is Action.EXPIRE and status.letter is None:
+            return  # The panel's answer can close the request instead.
+        letter = status.letter
+        cause = (await self.explained(status)).cause or f"it reads more than {MAX_ROOM:,} bytes"
+        problem = f"the call uses too much state: {cause}"
+        if letter is None or letter.answer is None or status.closed is not None:
+            self._fail(f"{problem}. The letter stays: make the callback read less, and run the command again")
+        if await can_resend(session.access, letter, session.key.address):
+            await self._resend(letter, problem)
+        elif not self._may_expire(status):
+            self._fail(f"{problem}. {await self._other_ways(letter, letter.answer.courier)}")
+
+    async def _resend(self, letter: Letter, problem: str) -> None:
+        session = self._session
+        offer = (
+            f"For about {exact_amount(await resend_price(session.access, letter))}, you can resend the "
+            "answer without its callback, which closes the request and repays you as its courier"
+        )
+        if not self._allow_loss and not session.agrees(f"{problem}. {offer}. Resend it?"):
+            self._fail(f"{problem}. {offer}: add --yes")
+        session.report(Step("resending the answer without its callback"))
+        await resend(session.access, self._sender, letter)
+        self._has_resent = True
+        self._deadlines.clear()
+        self._too_heavy.discard(Action.DELIVER)
+
+    async def _other_ways(self, letter: Letter, courier: Address) -> str:
+        if await has_repairs(self._session.access, letter.target):
+            way = f"Only its courier, {checksum_address(courier)}, can resend the answer without the callback"
+        else:
+            way = f"Resending the answer without its callback needs {UPGRADE}"
+        if Action.EXPIRE in self._too_heavy:
+            return f"{way}. Otherwise, make the callback read less"
+        return f"{way}. Otherwise, make the callback read less, or end the request when it is two days old"
+
+    def _may_expire(self, status: Status) -> bool:
+        is_overdue = status.expires is not None and self._session.now() >= status.expires
+        return is_overdue and Action.EXPIRE not in self._too_heavy
 
     async def _await_beginning(self, follower: Follower) -> Wait | None:
         """Wait for the batch with the transaction that begins it, if there can be one."""
@@ -166,6 +246,9 @@ class _Delivery:
         session = self._session
         if not status.is_covered and status.value > UNREPAID_MAX_WEI and not self._allow_loss:
             self._fail(f"{status.reason}. The next step takes up to {exact_amount(status.value)}: add --yes")
+        if status.stage is Stage.REFUSED and status.letter is not None and status.letter.tokens:
+            await self._take_less(status.letter, status.letter.tokens)
+            return None
         if status.request and not await reach_time(session.access, self._sender, status.request.time):
             return Wait("waiting for the main chain", "its next block must reach the time of the request")
         try:
@@ -178,9 +261,35 @@ class _Delivery:
             self._deadlines["refused", status.action] = 1  # Perhaps another account was faster.
         return None
 
+    async def _take_less(self, letter: Letter, tokens: Tokens) -> None:
+        """Take the amount that the user has named of tokens that are stuck, or say why they are."""
+        session = self._session
+        if (cause := await release_problem(session.access, letter)) is None:
+            return  # The token has changed its mind.
+        if not (takeable := await most_takeable(session.access, letter, tokens)):
+            self._fail(f"{cause}. The tokens wait on the main chain, and nobody can redirect them")
+        token = (await read_tokens(session.replica, letter.recipient)).find(tokens.main_token)
+        is_recipient = letter.recipient == session.key.address
+        if self._take is None or not is_recipient:
+            self._fail(
+                f"{cause}. To lose {token.format(tokens.amount - takeable)} for good, "
+                f"{checksum_address(letter.recipient)} runs `noria child deliver {format_data(self._id)} "
+                f"--child {session.child.reference} --take {token.number(takeable)}`"
+            )
+        if (amount := token.parse(self._take)) > takeable:
+            self._fail(f"only {token.format(takeable)} can be released: take less")
+        loss = f"taking {token.number(amount)} gives up {token.format(tokens.amount - amount)} for good"
+        if amount < takeable:
+            loss += f", although you can take {token.number(takeable)}"
+        if not self._allow_loss and not session.agrees(f"{loss}. Take it?"):
+            self._fail(f"{loss}. Nothing was taken: to insist, add --yes")
+        action = f"taking {token.format(amount)}, and giving up {token.number(tokens.amount - amount)}"
+        await session.call_main(action, PORTAL, take_call(letter, amount))
+
     async def _on_child(self, status: Status) -> Wait | None:
         """Give the operator one commit to run the call, and then force it."""
         session = self._session
+        self._last_action = status.action
         if self._is_forcing or session.history.operator is None or session.holdings.waiting():
             return await self._force(status)
         if status.action not in self._deadlines:
@@ -191,6 +300,9 @@ class _Delivery:
             except CallReverted:
                 pass  # Its uncommitted blocks may have the call already.
             except ChildError as error:
+                stage = (await self.explained(status)).stage
+                if stage is Stage.TOO_MUCH_STATE and status.action is Action.DELIVER:
+                    raise NoRoom from None
                 session.report(Step("forcing the transaction", str(error).partition("; `noria")[0]))
                 self._is_forcing = True
                 return None
@@ -209,7 +321,9 @@ class _Delivery:
     async def _force(self, status: Status, room: int | None = None) -> Wait | None:
         session = self._session
         if ("forced", status.action) in self._deadlines:
-            self._fail(f"the forced transaction reverted, and {status.reason}")
+            cause = (await self.explained(status)).cause
+            self._fail(f"the forced transaction reverted, and {cause or status.reason}")
+        self._last_action = status.action
         self._deadlines["forced", status.action] = 0
         data, gas = portal_call(status, MAIN).data, await self._child_gas(status)
         self._forced = (forcing.sign_forced(session, PORTAL, 0, data, gas), room)
@@ -220,10 +334,12 @@ class _Delivery:
         if status.action is not Action.RETRY:
             return portal_call(status, MAIN).gas
         async with ChildExecution(self._session.replica.engine) as chain:
-            return min(
-                await _gas(ExecutionAccess(chain), self._session.key.address, status, MAIN, self._gas),
-                forcing.MAX_GAS,
-            )
+            child = ExecutionAccess(chain)
+            size = await child.witness_bytes(PORTAL, portal_call(status, MAIN).data, MAX_PROOF_BYTES)
+            if size == MAX_PROOF_BYTES:
+                raise NoRoom
+            gas = await _gas(child, self._session.key.address, status, MAIN, self._gas)
+        return min(gas, forcing.MAX_GAS)
 
     def _courier_first(self, status: Status) -> Wait | None:
         """Let the operator's courier act, until it misses one step. A race would cost the loser gas."""
@@ -250,7 +366,7 @@ class _Delivery:
 
 
 async def _call_main(
-    access: ChainAccess,
+    access: ParentAccess,
     sender: TransactionSender,
     status: Status,
     child: int,
@@ -263,10 +379,10 @@ async def _call_main(
     try:
         await sender.send_call(PORTAL, data, value, gas=gas)
     except TransactionReverted as error:
-        raise ChildError(f"{error}: run the command again") from None
+        raise ChildError(f"{error}{await _because(access, status)}: run the command again") from None
 
 
-async def _gas(access: ChainAccess, sender: Address, status: Status, child: int, chosen: int | None) -> int:
+async def _gas(access: ParentAccess, sender: Address, status: Status, child: int, chosen: int | None) -> int:
     """Try a step and return its gas limit. A repetition reverts unless the callback succeeds."""
     is_token = status.kind == "tokens"
     if chosen is not None and (status.action is Action.RETRY or is_token):
@@ -276,11 +392,20 @@ async def _gas(access: ChainAccess, sender: Address, status: Status, child: int,
         needed = await access.estimate_gas(sender, PORTAL, data, value)
     except CallReverted as error:
         raise ChildError(
-            f"{_DOING[status.action or Action.DELIVER]} fails: {error.reason}. Nothing is lost: run the "
-            "command again when the cause is gone"
+            f"{_DOING[status.action or Action.DELIVER]} fails: {error.reason}"
+            f"{await _because(access, status)}. Nothing is lost: run the command again when the cause is gone"
         ) from None
     if is_token and needed > least:  # Anybody can send the user a token that burns gas.
         raise ChildError(
             f"the token needs unusually much gas: to pay for it, run `{status.command()} --gas {needed}`"
         )
     return max(with_margin(needed, data), least)
+
+
+async def _because(access: ParentAccess, status: Status) -> str:
+    """Return the clause that says why the callback fails, if it does."""
+    letter = status.letter
+    if letter is None or letter.tokens or status.action not in (Action.DELIVER, Action.RETRY):
+        return ""
+    problem = await callback_problem(access, letter)
+    return f", because {problem}" if problem else ""

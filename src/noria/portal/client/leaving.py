@@ -21,7 +21,7 @@ from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Token, TokenHoldings, Transfer, read_tokens
 from noria.execution.system_contracts import PORTAL
 from noria.portal.client.delivery import deliver
-from noria.portal.client.tokens import SEND_TOKEN_GAS, provide_gas_money
+from noria.portal.client.tokens import SEND_TOKEN_GAS, provide_gas_money, refusal
 from noria.primitives.types import Address
 
 UNCHOSEN_MAX: Final = 20
@@ -36,8 +36,11 @@ class Left(NamedTuple):
     staying: list[tuple[Token, int]]
 
 
-async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
-    """Take out the `chosen` tokens, by default all, and the money. Any token that stays is a problem."""
+async def leave(session: Session, chosen: Sequence[Address] = (), *, allow_refused: bool = False) -> Left:
+    """Take out the `chosen` tokens, by default all, and the money. Any token that stays is a problem.
+
+    A token that would refuse the account on the main chain stays, unless `allow_refused` or the user agrees.
+    """
     account, problems, failed = session.key.address, [], set[bytes]()
 
     async def read() -> TokenHoldings:
@@ -65,6 +68,17 @@ async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
             failed.add(transfer.id)
         return transfer.id not in failed
 
+    async def may_leave(token: Token, amount: int) -> bool:
+        if token not in decided:
+            danger = None if allow_refused else await refusal(session, token, PORTAL, account, amount)
+            decided[token] = danger is None or session.agrees(f"{danger}, so it would be stuck. Send anyway?")
+            if not decided[token]:
+                problems.append(
+                    f"{danger}, so it stays on the child: withdraw it with --recipient, or insist with --yes"
+                )
+        return decided[token]
+
+    decided: dict[Token, bool] = {}
     held = await read()
     wanted = {held.find(each).address for each in chosen} or {each.address for each, _ in held.staying}
     if not chosen and len(held.staying) > UNCHOSEN_MAX:
@@ -78,7 +92,8 @@ async def leave(session: Session, chosen: Sequence[Address] = ()) -> Left:
         for each in await under_way(session.child.number):
             await complete(each)
         held = await read()
-        if not (due := [each for each in held.balances if each.address in wanted]):
+        due = [each for each in held.balances if each.address in wanted]
+        if not (due := [each for each in due if await may_leave(each, held.balances[each])]):
             break
         await provide_gas_money(session)
         for token in due:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from typing import Any, Final
+from itertools import islice
+from typing import Final
 
 from msgspec.json import decode
 
@@ -13,6 +14,8 @@ from noria.bindings.access_json import ReceiptJson, decode_receipt
 from noria.bindings.portal.calls import send_token_call
 from noria.bindings.portal.events import Written, decode_event, topic_of
 from noria.bindings.portal.letters import MAIN, Letter, LetterKind, Tokens
+from noria.bindings.portal.tokens import ERC20, RETURNS_FALSE, child_address, is_nft, read_view, try_transfer
+from noria.bindings.portal.views import has_repairs
 from noria.childchain.client.deposits import check_deposit
 from noria.childchain.client.entries import entry_price, pay_entry
 from noria.childchain.client.errors import ChildError, DepositRefused
@@ -20,8 +23,9 @@ from noria.childchain.client.forcing import succeeded
 from noria.childchain.client.names import child_folder
 from noria.childchain.client.payments import MAX_FEE_WEI, reach_operator
 from noria.childchain.client.progress import Step
+from noria.childchain.client.recipients import insist
 from noria.childchain.client.session import Session
-from noria.childchain.client.tokens import ERC20, Token, Transfer, read_tokens
+from noria.childchain.client.tokens import Token, Transfer, read_tokens
 from noria.childchain.client.withdrawals import (
     SEND_GAS,
     Sent,
@@ -37,16 +41,19 @@ from noria.childchain.hub.views import has_portal
 from noria.childchain.rules import LETTER_ROOM
 from noria.execution.system_contracts import PORTAL, is_reserved
 from noria.portal.costs import letter_cost
+from noria.portal.diagnosis import release_problem
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.disk.file_lock import try_lock
-from noria.primitives.types import ZERO_HASH, Address
+from noria.primitives.types import ZERO_HASH, Address, Hash32
 
 LETTER_BYTES_MAX: Final = 640
 """A transfer's letter, with the longest name and symbol."""
 DEFAULT_DECIMALS: Final = 18
 """What `Portal` assumes of a token that names none."""
 SEND_TOKEN_GAS: Final = SEND_GAS + 200_000
+TRIED_MAX: Final = 20
+_ANYBODY: Final = Address(b"\x5a" * 20)
 
 
 @asynccontextmanager
@@ -75,14 +82,24 @@ async def deposit(
 ) -> Transfer:
     """Approve an `amount` such as ``"12.5"`` and put it into the child's inbox, or raise `ChildError`."""
     main, child, account = session.access, session.child, session.key.address
+    if not allow_contract and to == child_address(address):
+        insist(
+            session, f"{checksum_address(to)} is the token's own address on {child.label}, where it is lost"
+        )
+        allow_contract = True
     await check_deposit(session, to, allow_contract)
     if not await has_portal(main, child.number):
         raise DepositRefused(f"{child.label} has no Portal, and never takes tokens: use a newer child")
-    if (balance := await _view(main, address, "balanceOf", account)) is None:
+    if (balance := await read_view(main, address, "balanceOf", account)) is None:
         raise DepositRefused(
             f"{checksum_address(address)} is no ERC-20 token on the main chain: check --token"
         )
-    decimals, symbol = await _view(main, address, "decimals"), await _view(main, address, "symbol")
+    if await is_nft(main, address):
+        raise DepositRefused(
+            f"{checksum_address(address)} is an NFT (ERC-721), which could never leave Portal: send only "
+            "ERC-20 tokens"
+        )
+    decimals, symbol = await read_view(main, address, "decimals"), await read_view(main, address, "symbol")
     token = Token.named(address, symbol or b"", DEFAULT_DECIMALS if decimals is None else decimals)
     units = token.parse(amount)
     if not again:
@@ -90,8 +107,13 @@ async def deposit(
         known = (await read_tokens(session.replica, account)).transfers
         _refuse_repeat(session, (each for each in known if each.target != MAIN), token, to)
     _check_balance(session, token, balance, units, "on the main chain")
+    # Some tokens refuse a transfer to its own sender.
+    if not allow_contract and (
+        danger := await refusal(session, token, account, PORTAL if to == account else to, units)
+    ):
+        insist(session, f"{danger}, so the deposit might never return from {child.label}")
     try:
-        if (allowed := await _view(main, address, "allowance", account, PORTAL) or 0) < units:
+        if (allowed := await read_view(main, address, "allowance", account, PORTAL) or 0) < units:
             for limit in (0, units) if allowed else (units,):  # Some tokens change only an allowance of zero.
                 action = f"allowing Portal to take {token.format(limit)}"
                 await session.call_main(action, address, ERC20.encode("approve", PORTAL, limit))
@@ -141,7 +163,7 @@ async def withdraw(
                     f"the delivery costs {exact_amount(reward)} on the child, which the account lacks: "
                     "deposit some money, or add --force"
                 )
-            balance, place = await _view(operator, local, "balanceOf", account) or 0, "on the child"
+            balance, place = await read_view(operator, local, "balanceOf", account) or 0, "on the child"
             first, last = replica.safe.number + 1, (await operator.head()).number
             if first <= last and not again:
                 logs = await operator.logs(
@@ -153,6 +175,8 @@ async def withdraw(
             session, (each for each in known if (each.target, each.amount) == (MAIN, units)), token, to
         )
     _check_balance(session, token, balance, units, place)
+    if not allow_contract and (danger := await refusal(session, token, PORTAL, to, units)):
+        insist(session, f"{danger}, so the withdrawal would be stuck there, and nobody can redirect it")
     if forced:
         await provide_gas_money(session)
     elif reward > 1:
@@ -166,6 +190,28 @@ async def withdraw(
     if not wait and (reported := _transfers(sent.logs, token, account)):
         return reported[-1]
     return await _await_commit(session, sent, token)
+
+
+async def refusal(session: Session, token: Token, sender: Address, to: Address, amount: int) -> str | None:
+    """Say how the token on the main chain would refuse this transfer, if it would."""
+    main = session.access
+    if (failure := await try_transfer(main, token.address, sender, to, amount)) is None:
+        return None
+    # A token that returns false to everybody blocks nobody, and Portal then believes its balances.
+    if (
+        failure == RETURNS_FALSE
+        and await try_transfer(main, token.address, sender, _ANYBODY, amount) == RETURNS_FALSE
+        and await has_repairs(main, session.child.number)
+    ):
+        return None
+    return f"on the main chain, a transfer of {token.format(amount)} to {checksum_address(to)} {failure}"
+
+
+async def stuck_transfers(main: ChainAccess, transfers: Iterable[Transfer]) -> dict[Hash32, str]:
+    """Say by id why transfers wait on the main chain. Anybody can send some, so only the first are tried."""
+    letters = (each.letter for each in transfers if each.letter and each.target == MAIN)
+    causes = {each.id: await release_problem(main, each) for each in islice(letters, TRIED_MAX)}
+    return {id: cause for id, cause in causes.items() if cause}
 
 
 async def provide_gas_money(session: Session) -> None:
@@ -212,11 +258,3 @@ def _check_balance(session: Session, token: Token, balance: int, amount: int, pl
         raise ChildError(
             f"{checksum_address(session.key.address)} has only {token.format(balance)} {place}: send less"
         )
-
-
-async def _view(access: ChainAccess, token: Address, name: str, *arguments: object) -> Any:
-    """Return None if the token lacks the function."""
-    try:
-        return ERC20.decode(name, await access.call(token, ERC20.encode(name, *arguments)))
-    except CallReverted:
-        return None

@@ -1,0 +1,96 @@
+"""Finds recipients at which money or tokens would be lost, and lets the user decide."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from noria.bindings.execution_access import ExecutionAccess
+from noria.bindings.portal.tokens import read_view
+from noria.childchain.client.errors import UnsafeRecipient
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Session
+from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.replica.chain import Replica
+from noria.execution.system_contracts import is_reserved
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import Address
+
+_DELEGATION: Final = b"\xef\x01\x00"
+_PRECOMPILES: Final = range(0x200)
+_USUAL_BURN_ADDRESS: Final = 0xDEAD
+_JUMPDEST: Final = 0x5B
+_PUSH0: Final = 0x5F
+_PUSH32: Final = 0x7F
+_SENDING: Final = bytes.fromhex("f0f1f2f4f5ff")
+"""CREATE, CALL, CALLCODE, DELEGATECALL, CREATE2 and SELFDESTRUCT."""
+_ENDING: Final = bytes.fromhex("0056f3fdfe")
+"""STOP, JUMP, RETURN, REVERT and INVALID."""
+
+
+def is_contract(code: bytes) -> bool:
+    """Return whether an account has no key. One that delegates (EIP-7702) has the same key on every chain."""
+    return bool(code) and not code.startswith(_DELEGATION)
+
+
+def can_send(code: bytes) -> bool:
+    """Return False if no instruction that code can reach moves money or calls a token."""
+    position = 0
+    is_reachable = True
+    while position < len(code):
+        opcode = code[position]
+        is_reachable = is_reachable or opcode == _JUMPDEST
+        if is_reachable and opcode in _SENDING:
+            return True
+        is_reachable = is_reachable and opcode not in _ENDING
+        position += 1 + (opcode - _PUSH0 if _PUSH0 < opcode <= _PUSH32 else 0)
+    return False
+
+
+def insist(session: Session, danger: str) -> None:
+    """Return if the user accepts a danger, or raise `UnsafeRecipient`."""
+    if not session.agrees(f"{danger}. Send anyway?"):
+        raise UnsafeRecipient(f"{danger}. Nothing was sent: to insist, add --yes (allow_contract=True)")
+
+
+def keyless_danger(to: Address) -> str | None:
+    """Describe an address that belongs to nobody on any chain."""
+    number = int.from_bytes(to)
+    if is_reserved(to) or number in _PRECOMPILES or number == _USUAL_BURN_ADDRESS:
+        return f"{checksum_address(to)} is a system or burn address, where nobody can spend what arrives"
+    return None
+
+
+async def contract_danger(replica: Replica, label: str, to: Address) -> str | None:
+    """Describe a contract of a child that cannot give back what it gets without being called."""
+    code = replica.engine.code(replica.safe.hash, to)
+    if not is_contract(code):
+        return None
+    async with ChildExecution(replica.engine) as chain:
+        child = ExecutionAccess(chain)
+        views = [await read_view(child, to, "totalSupply"), await read_view(child, to, "balanceOf", to)]
+    if None not in views:
+        return f"{checksum_address(to)} is a token's own contract on {label}, where what arrives is lost"
+    if not can_send(code):
+        return f"{checksum_address(to)} is a contract on {label} that can never send anything"
+    return None
+
+
+async def check_child_recipient(session: Session, to: Address) -> None:
+    """Raise `UnsafeRecipient` if a deposit could be lost at `to`, unless the user insists."""
+    replica, label, shown = session.replica, session.child.label, checksum_address(to)
+    code = replica.engine.code(replica.safe.hash, to)
+    if danger := keyless_danger(to) or await contract_danger(replica, label, to):
+        insist(session, danger)
+    elif is_contract(code):
+        # Programs fund their applications in this way, so only a terminal stops it.
+        doubt = f"{shown} is a contract on {label}, and a deposit does not call it"
+        if session.ask is None:
+            session.report(Step("warning", doubt))
+        else:
+            insist(session, doubt)
+    elif not code and is_contract(await session.access.code(to)):
+        insist(
+            session,
+            f"{shown} is a contract on the main chain but not on {label}, where someone else could gain "
+            "control of it",
+        )

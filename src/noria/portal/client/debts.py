@@ -1,0 +1,57 @@
+"""Collects the refunds and the change that `Portal` keeps because their recipient refused them."""
+
+from __future__ import annotations
+
+from noria.bindings.access import CallReverted, ChainAccess
+from noria.bindings.execution_access import ExecutionAccess
+from noria.bindings.portal import calls, views
+from noria.bindings.portal.letters import MAIN
+from noria.bindings.trials import try_call
+from noria.childchain.client.errors import ChildError
+from noria.childchain.client.recipients import keyless_danger
+from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.replica.chain import Replica
+from noria.execution.system_contracts import PORTAL
+from noria.portal.diagnosis import UPGRADE
+from noria.portal.status import Debt
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Address, Wei
+
+
+async def read_debts(replica: Replica, who: Address) -> list[Debt]:
+    """Return what an account is owed on the main chain, and in the committed state of a child."""
+    debts = []
+    async with ChildExecution(replica.engine) as child:
+        for chain, access in ((MAIN, replica.access), (replica.child, ExecutionAccess(child))):
+            if await access.code(PORTAL) and (amount := await views.read_owed(access, who)):
+                debts.append(Debt(who, amount, chain))
+    return debts
+
+
+async def plan_collection(
+    access: ChainAccess, sender: Address, who: Address, to: Address | None
+) -> tuple[Wei, bytes]:
+    """Return what `who` is owed, and the call with which `sender` has it paid to `who` or `to`.
+
+    Raises `ChildError` if something is owed and the call would fail.
+    """
+    if to is not None and who != sender:
+        raise ChildError("only the account that is owed can name another recipient: omit --to or --account")
+    if to is not None and (danger := keyless_danger(to)):
+        raise ChildError(f"{danger}: choose another recipient")
+    call = calls.collect_call(who) if to is None else calls.collect_to_call(to)
+    if not (amount := await views.read_owed(access, who)):
+        return amount, call
+    try:
+        await access.call(PORTAL, call, sender=sender)
+    except CallReverted as error:
+        if to is not None and "refused" not in error.reason:
+            raise ChildError(f"--to needs {UPGRADE}") from None
+        refusal = await try_call(access, to or who, b"", PORTAL, amount)
+        raise ChildError(
+            f"{checksum_address(to or who)} still refuses the {exact_amount(amount)}: it "
+            f"{refusal if isinstance(refusal, str) else 'fails'}. The money stays owed; on the main chain, "
+            "its owner can name another recipient with --to or `collectTo`"
+        ) from None
+    return amount, call
