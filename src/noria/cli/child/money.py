@@ -61,8 +61,9 @@ def deposit(
 ) -> None:
     """Move money or tokens from the main chain to a child."""
     wei, main_token = _amount_or_token(amount, token)
+    other = None if recipient is None else address_option(recipient, "--recipient")
     key = keys.key()
-    to = key.address if recipient is None else address_option(recipient, "--recipient")
+    to = other or key.address
 
     async def operation(session: Session) -> None:
         if main_token is not None:
@@ -112,8 +113,9 @@ def withdraw(
         raise BadArgument("--to names a child: use --recipient for an account")
     if to is not None and named is not None:
         raise BadArgument("tokens move between children in two steps: omit --to, and deposit them afterwards")
+    other = None if recipient is None else address_option(recipient, "--recipient")
     key = keys.key()
-    receiver = key.address if recipient is None else address_option(recipient, "--recipient")
+    receiver = other or key.address
 
     async def operation(session: Session) -> None:
         if named is not None:
@@ -195,7 +197,8 @@ def leave(
     It needs only the key, the child's number, a main-chain node and money for fees on the main chain. You can
     interrupt and repeat it. First take them out of contracts with `noria child force`.
     """
-    key, chosen = keys.key(), [address_option(each, "--token") for each in token or ()]
+    chosen = [address_option(each, "--token") for each in token or ()]
+    key = keys.key()
     left, moved, staying = run_session(
         child, parent, key, lambda each: leaving.leave(each, chosen, allow_refused=yes), REPEAT
     )
