@@ -101,6 +101,9 @@ async def view(request):
     if way == "task":
         asyncio.create_task(later(seconds))
         return JSONResponse(0)
+    if way == "timer":
+        asyncio.get_running_loop().call_later(seconds, work, seconds)
+        return JSONResponse(0)
     return JSONResponse(0, background=BackgroundTask(later if way == "later" else blocking, seconds))
 app = Starlette(routes=[Route("/", view, methods=["GET", "POST"])])
 """
@@ -114,7 +117,7 @@ async def test_work_after_the_response_keeps_the_response_and_is_never_silently_
         -1: (True, "KeyError"),
     }
     async with visiting(write(tmp_path, {"app.py": TASKS}), tmp_path / "state") as visitor:
-        for way in ("task", "later", "blocking"):
+        for way in ("task", "timer", "later", "blocking"):
             for seconds, (stays, words) in outcomes.items():
                 visitor.log.clear()
                 assert await visitor.post(f"/?way={way}&seconds={seconds}") == 200

@@ -37,6 +37,9 @@ VALUES = {
     "stringio": ("StringIO()", "x.write('a') and x.getvalue()"),
     "queue": ("Queue()", "x.put(1) or x.qsize()"),
     "event": ("Event()", "(x.is_set(), x.set())"),
+    "semaphore": ("Semaphore(1)", "x.acquire(blocking=False)"),
+    "rotation": ("OrderedDict(a=1, b=2)", "x.move_to_end(next(iter(x))) or list(x)"),
+    "xml": ("fromstring('<a><b/></a>')", "x[0].append(fromstring('<c/>')) or len(x[0])"),
     "random": ("Random(1)", "x.random()"),
     "sqlite": ("database()", "x.execute('insert into t values (1)').lastrowid"),
     "namespace": ("SimpleNamespace(n=0)", "bump(x)"),
@@ -58,15 +61,16 @@ PLACES = {
 HEAD = """
 import json, re, sqlite3
 from array import array
-from collections import Counter, UserDict, defaultdict, deque
+from collections import Counter, OrderedDict, UserDict, defaultdict, deque
 from dataclasses import dataclass
 from functools import cache, cached_property
 from io import StringIO
 from itertools import count, cycle
 from queue import Queue
 from random import Random
-from threading import Event
+from threading import Event, Semaphore
 from types import SimpleNamespace
+from xml.etree.ElementTree import fromstring
 
 class Plain:
     def __init__(self): self.n = 0
@@ -97,6 +101,14 @@ OTHERS = {
     "Total": "class Total: n = 0\ndef act(): return bump(Total)",
     "late": "def act():\n import late\n late.items.append(1)\n return len(late.items)",
     "environ": "import os\ndef act(): return os.environ.get('A'), os.environ.update(A='1')",
+    "costly": "held = Plain()\ndef act(): return Plain().costly, held.costly.append(1), len(held.costly)",
+    "emptied": "out = None\ndef act():\n global out\n out = out or open('emptied', 'w')\n"
+    " return out.write('a'), out.tell()",
+    "delayed": "import logging\nhandler = logging.FileHandler('delayed', 'w', delay=True)\n"
+    "def act(): return handler.emit(logging.makeLogRecord({})), handler.stream.tell()",
+    "quiet_file": "def act(): return open('quiet', 'w').write('a')",
+    "quiet_mail": "from email.utils import make_msgid\ndef act(): make_msgid()",
+    "quiet_fresh": "def act(): return Plain().costly.append(1)",
     "quiet_cache": "@cache\ndef square(n): return n * n\ndef act(): return square(3)",
     "quiet_property": "lazy = Plain()\ndef act(): return lazy.costly",
     "quiet_import": "plugins = {}\ndef act():\n import plugin, wave\n return len(plugins)",
@@ -157,6 +169,13 @@ async def test_a_host_samples_much_memory_and_logs_no_key(tmp_path: Path) -> Non
                 break
         (warning,) = visitor.warnings()
         assert warning.startswith("the request has changed app.py:users[…]['visits'], but")
+
+
+async def test_the_log_says_that_memory_is_too_large_to_check(tmp_path: Path) -> None:
+    source = HEAD + "rows = [[] for _ in range(51_000)]"
+    async with visiting(write(tmp_path, {"app.py": source}), tmp_path / "state") as visitor:
+        (warning,) = visitor.warnings()
+        assert "may miss that a request changes app.py:rows[…]" in warning
 
 
 FLASK = """

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from noria.hosting.client.declared import declared
+from noria.hosting.client.older import mended
 from noria.hosting.client.packing import Packed, pack, read_variables
 from noria.hosting.version import CannotHost, InvalidVersion, Settings, Update, read_file
 from noria.primitives.keys import PrivateKey
@@ -160,6 +161,17 @@ def test_a_package_that_is_older_than_the_hosts_python_is_mended() -> None:
     variables = {"typing": object()}
     exec(source.removeprefix(b"import typing"), variables)
     assert variables["no_type_check_decorator"] is None
+
+
+def test_an_older_django_copies_its_contexts_without_copying_super() -> None:
+    old = b"class Context:\n  def __copy__(self):\n    duplicate = copy(super())\n    return duplicate"
+    variables = {}
+    exec(mended({"django/template/context.py": old})["django/template/context.py"], variables)
+    context = variables["Context"]()
+    context.dicts = [{}]
+    duplicate = context.__copy__()
+    assert duplicate is not context
+    assert (type(duplicate), vars(duplicate)) == (type(context), vars(context))
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])

@@ -6,7 +6,7 @@ import sys
 import zlib
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import cache
+from functools import cache, cached_property
 from importlib.machinery import SourceFileLoader
 from itertools import compress, starmap
 from pathlib import Path
@@ -83,6 +83,11 @@ def end_start_up(roots: dict[str, Any]) -> None:
     _walk = walk.Walk(names, thorough=THOROUGH.exists())
     modules = list(sys.modules.items())
     _walk.follow([(name, module) for name, module in modules if own_code.file_of(name)], OBJECTS_MAX)
+    if _walk.skipped:
+        advise(
+            f"the start-up holds over {OBJECTS_MAX:,} objects, so the log may miss that a request changes "
+            f"{_walk.skipped} or others; such changes are forgotten too"
+        )
     _walk.follow([*roots.items(), *(("", function) for function in functions)], OBJECTS_MAX)
     _walk.follow(walk.strays(libraries=False), OBJECTS_MAX)
     if _walk.thorough:
@@ -194,11 +199,16 @@ def _watch_late_values(codes: list[CodeType]) -> None:
         each.__wrapped__.__code__ for each in instances(walk.LruCache) if walk.is_remembered(each)
     )
 
+    properties = {getattr(each.func, "__code__", None) for each in instances(cached_property)}
+
     def on_return(code: CodeType, _offset: int, value: Any) -> Any:
+        # A property's value lasts only as long as its object.
+        if code in properties and not _walk.has_seen(sys._getframe(1).f_locals.get(code.co_varnames[0])):
+            return None
         if not issubclass(type(value), watches.SCALARS_AND_TIMES):
             name = f"{code.co_filename.removeprefix(own_code.FOLDER)}:{code.co_qualname}()"
             made = _walk.follow([(name, value)], LATE_OBJECTS_MAX)
-            if code in _remembered:
+            if code in _remembered or code in properties:
                 _late.append(Batch(made))
             else:
                 _made_by_getters[id(value)] = made
@@ -207,7 +217,7 @@ def _watch_late_values(codes: list[CodeType]) -> None:
     monitoring.use_tool_id(MONITORING_TOOL, "noria")
     monitoring.register_callback(MONITORING_TOOL, monitoring.events.PY_RETURN, on_return)
     for code in codes:
-        if code in _remembered or own_code.is_getter(code):
+        if code in _remembered or code in properties or own_code.is_getter(code):
             monitoring.set_local_events(MONITORING_TOOL, code, monitoring.events.PY_RETURN)
 
 

@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from .advice import advise
+
 POSITIONS: Final = Path("/noria-positions")
 """The positions by inode number, which is a hash of the path. No start-up may read this file."""
 
@@ -71,6 +73,16 @@ def begin_request() -> None:
     for inode, file in _files.items():
         _positions[inode] = file.seek(min(_positions[inode], os.fstat(file.fileno()).st_size))
         _duplicates[inode] = os.open(f"/dev/fd/{file.fileno()}", os.O_WRONLY)
+
+
+def warn_of_emptied(files: list[io.FileIO]) -> None:
+    """Name the files that a request has emptied and leaves open. A server would open each only once."""
+    for raw in files:
+        if "w" in raw.mode and not isinstance(raw.name, int) and _is_positioned(raw):
+            advise(
+                f'the request has opened {os.fsdecode(raw.name)!r} with mode "w" and leaves it open, so each '
+                'request empties it again; use mode "a", or open it during the imports'
+            )
 
 
 def end_request() -> None:

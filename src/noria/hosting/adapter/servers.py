@@ -8,11 +8,14 @@ import sqlite3
 import sys
 import traceback
 from contextlib import suppress
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 from . import leftovers, pauses
 from .messages import PHRASES, Request, Response
+
+_is_request: Final = ContextVar("is_request", default=False)
 
 
 def wsgi(application: Any, request: Request) -> Response:
@@ -116,7 +119,7 @@ class Asgi:
     def _finish(self, tasks: set[asyncio.Task[Any]]) -> None:
         """Run what follows a response. As on a server, its failure no longer changes the response."""
         began = self._loop.time()
-        while tasks := tasks | asyncio.all_tasks(self._loop) - self._tasks:
+        while tasks := tasks | asyncio.all_tasks(self._loop) - self._tasks or self._await_timers():
             seconds = began + pauses.SECONDS_MAX - self._loop.time()
             if seconds <= 0:
                 for task in sorted(map(_describe, tasks)):
@@ -130,6 +133,12 @@ class Asgi:
                     _log_late(error)
                 if self._loop.time() - began > pauses.SECONDS_NOTICED:
                     pauses.warn_of_early(_describe(each))
+
+    def _await_timers(self) -> set[asyncio.Task[Any]]:
+        """Return a task for each call that the request has scheduled, as with ``loop.call_later``."""
+        timers = (each for each in vars(self._loop)["_scheduled"] if not each.cancelled())
+        own = (each for each in timers if each._context.get(_is_request))
+        return {self._loop.create_task(_timer(each.when() - self._loop.time())) for each in own}
 
     def shut_down(self) -> None:
         """End the lifespan, or raise `RuntimeError`."""
@@ -153,6 +162,7 @@ class Asgi:
         self._replies.put_nowait({"type": "lifespan.ended"})
 
     async def _answer(self, request: Request, response: Response, ended: asyncio.Future[None]) -> None:
+        _is_request.set(True)
         unread = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive() -> dict[str, Any]:
@@ -193,6 +203,10 @@ class Asgi:
         await self._application(scope, receive, send)
 
 
+async def _timer(seconds: float) -> None:
+    await asyncio.sleep(seconds)
+
+
 def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     if isinstance(error := context.get("exception"), Exception):
         _log_late(error)
@@ -202,4 +216,4 @@ def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> 
 
 def _describe(task: asyncio.Task[Any]) -> str:
     name = getattr(task.get_coro(), "__qualname__", "Asgi._answer")
-    return "a background task" if name == "Asgi._answer" else f"the task {name}()"
+    return {"Asgi._answer": "a background task", "_timer": "a scheduled call"}.get(name, f"the task {name}()")

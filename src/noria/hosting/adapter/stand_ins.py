@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import http.client  # noqa: F401 - it must see that `ssl` is missing
 import os
+import socket
 import sys
 import threading
 import time
@@ -38,6 +39,7 @@ def install() -> None:
         (sys, "stdout", sys.stderr),
         (os, "umask", lambda mask: 0o022),
         *((os, name, lambda: USER) for name in ("getuid", "geteuid", "getgid", "getegid")),
+        (socket, "getfqdn", staticmethod(lambda name="": name or socket.gethostname())),
         (time, "sleep", staticmethod(pauses.sleep)),
         (hashlib, "scrypt", _scrypt),
         (hashlib, "pbkdf2_hmac", _pbkdf2_hmac),

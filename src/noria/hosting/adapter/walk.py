@@ -13,7 +13,7 @@ import random
 import re
 import sqlite3
 import sys
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from enum import Enum, auto
@@ -45,7 +45,7 @@ FRAMEWORKS: Final = frozenset(
 )
 HOLDERS: Final = re.compile(
     r"(collections|queue|types|os|configparser|weakref|asyncio\.queues)\.\w+|argparse\.Namespace"
-    r"|(threading|asyncio\.locks)\.Event|starlette\.datastructures\.State"
+    r"|(threading|asyncio\.locks)\.(Event|\w*Semaphore)|starlette\.datastructures\.State"
 )
 """Classes that only hold what others put in."""
 STORES: Final = re.compile(r"(?!.*(Error|Stream|Handler|File)$).*(Memory|LocMem|SimpleCache).*")
@@ -56,6 +56,7 @@ CACHES: Final = re.compile(
 FRAMES: Final = {GeneratorType: "gi_frame", CoroutineType: "cr_frame", AsyncGeneratorType: "ag_frame"}
 WRAPPERS: Final = (tuple, frozenset, partial, MappingProxyType, MethodType, staticmethod, classmethod)
 PLAIN: Final = frozenset(watches.SCALARS_AND_TIMES) | {bool}
+XML: Final = "xml.etree.ElementTree"
 NAME_CHARACTERS_MAX: Final = 100
 LruCache: Final[type] = type(cache(print))
 
@@ -80,6 +81,8 @@ class Walk:
         self.thorough = thorough
         self.watches: list[Watch] = []
         self.stores: dict[str, type] = {}
+        self.skipped = ""
+        """The name of the first object that was beyond the last limit."""
         self._seen: dict[int, object] = {}
         self._waiting: deque[tuple[str, Any, bool]] = deque()
 
@@ -95,8 +98,13 @@ class Walk:
                 # A watch is only advice, so no odd object may stop the application.
                 with suppress(Exception):
                     self._visit(name, thing, is_own)
+        self.skipped = next((name for name, thing, _ in self._waiting if id(thing) not in self._seen), "")
         self._waiting.clear()
         return self.watches[first:]
+
+    def has_seen(self, thing: object) -> bool:
+        """Return whether the walk has passed an object."""
+        return id(thing) in self._seen
 
     def _push(self, name: str, things: Iterable[Any], is_own: bool) -> None:
         name = name[:NAME_CHARACTERS_MAX]
@@ -122,7 +130,9 @@ class Walk:
             self._push(name, [thing.__wrapped__], is_own)
             if thing.cache_info().currsize and is_remembered(thing):
                 self._push(f"{name}()", [thing()], is_own)
-        elif is_own and (read := _reader(thing)):
+        elif kind.__name__ == "Element" and kind.__module__ == XML:
+            self._push(name, thing, is_own)
+        if is_own and (read := _reader(thing)):
             self.watches.append(watches.of_value(name, thing, read))
         if kind.__module__ in ("builtins", "itertools") and hasattr(kind, "__next__") and kind not in FRAMES:
             self._push(name, gc.get_referents(thing), is_own)
@@ -324,6 +334,12 @@ def _reader(thing: Any) -> Callable[[Any], object] | None:
         return repr
     if kind is SimpleQueue:
         return SimpleQueue.qsize
+    if kind is OrderedDict:
+        return list
+    if kind.__name__ == "Element" and kind.__module__ == XML:
+        return lambda element: (element.tag, element.text, element.tail, element.items(), list(element))
+    if issubclass(kind, (*CONTAINERS, *WRAPPERS)):
+        return None
     return getattr(kind, "__length_hint__", None) if kind.__module__ in ("builtins", "itertools") else None
 
 

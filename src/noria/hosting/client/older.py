@@ -9,6 +9,11 @@ from typing import Final
 
 EDITS: Final = (
     (
+        "django/template/context.py",
+        b"duplicate = copy(super())",
+        b"duplicate = object.__new__(type(self)); vars(duplicate).update(vars(self))",
+    ),
+    (
         "sqlalchemy/util/langhelpers.py",
         b"remaining = set(cls.__dict__).difference(",
         b"remaining = {name for name in cls.__dict__ if name[:2] + name[-2:] != '____'}.difference(",
