@@ -109,6 +109,18 @@ async def test_a_close_without_a_flush_commits_at_once(requester: Requester) -> 
     assert await all_committed(requester) == [(3, False)]
 
 
+async def test_receipts_get_their_approval_before_the_jobs_deadline(requester: Requester) -> None:
+    miner = requester.miner
+    miner.chain.change_job(deadline=miner.chain.times[-1] + 40)
+    await work(requester, 3)
+    await pass_seconds(miner, 20)
+    assert (await requester.collect(0)).offers == []
+    await pass_seconds(miner, 10)
+    await approve_all(requester)
+
+    assert await all_committed(requester) == [(3, True)]
+
+
 @pytest.mark.parametrize("approves", [True, False])
 async def test_a_miner_commits_before_an_orderly_stop(requester: Requester, approves, monkeypatch) -> None:
     table = "noria.market.miner.assignment_table"

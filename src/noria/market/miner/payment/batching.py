@@ -33,6 +33,8 @@ APPROVAL_WAIT_BLOCKS: Final = 4
 """Blocks to wait for an approval before committing without it."""
 INTERVAL_EPOCHS: Final = 2
 INTERVAL_SECONDS_MAX: Final = 600
+LAST_PART: Final = 4
+"""Receipts do not wait in the last quarter of an interval before a job's deadline."""
 
 
 class BatchAction(Enum):
@@ -107,8 +109,11 @@ class CommitInterval:
         self._last_commit = now
         self._last_flush = -math.inf
 
-    def is_due(self, now: float, *, flush: bool) -> bool:
-        """Return whether a commit may be sent."""
+    def is_due(self, now: float, *, flush: bool, deadline: int = 0) -> bool:
+        """Return whether a commit may be sent. `deadline` is the job's, or 0."""
+        if deadline and now >= deadline - self._seconds / LAST_PART:
+            # No flush precedes a deadline, and the commit after it cannot wait for an approval.
+            return True
         since = self._last_flush if flush else self._last_commit
         # A clock that was set back must not delay the payment.
         return abs(now - since) >= self._seconds

@@ -237,6 +237,7 @@ class Settler:
         # A batch of free native receipts is never committed, so paid ones join it at once.
         is_outgrown = offered is not None and not offered.fixed and not offered_fuel and ready_fuel > 0
         is_last = assignment.closing or self.is_stopping
+        is_due = self.interval.is_due(self._clock(), flush=assignment.flush, deadline=assignment.job.deadline)
         step = next_action(
             BatchingState(
                 offered=offered.count if offered and not is_outgrown else 0,
@@ -251,7 +252,7 @@ class Settler:
                 credits=assignment.job.earns_credit,
                 flush=assignment.flush,
                 closing=is_last,
-                is_due=self.interval.is_due(self._clock(), flush=assignment.flush),
+                is_due=is_due,
             )
         )
         self._why_uncommitted = BELOW_GAS if is_last and ready and step is BatchAction.WAIT else TOO_LATE
