@@ -7,7 +7,7 @@ from threading import current_thread
 
 import pytest
 
-from noria.hosting import machine
+from noria.hosting import machine, runner
 from noria.hosting.heads import Write
 from noria.hosting.host import server, service
 from noria.hosting.host.events import Note, Send
@@ -87,7 +87,8 @@ async def test_a_version_that_misstates_a_size_is_refused(cluster):
     assert (await cluster.install(lying, read, 2))[0].head.refusal == 400
 
 
-async def test_no_manifest_is_parsed_on_the_event_loop(cluster, monkeypatch):
+async def test_no_large_manifest_is_parsed_on_the_event_loop(cluster, monkeypatch):
+    monkeypatch.setattr(runner, "SMALL_MANIFEST_BYTES", 0)
     hosts, threads, parse = await cluster.open(), [], Folder.parse
     await cluster.install(*list_app())
     monkeypatch.setattr(
