@@ -44,6 +44,13 @@ class Lawless(Variant):
             super()._merge(theirs)
 
 
+class Reformed(Member):
+    """Honest from now on. It knows that its earlier signatures do not mean a lost disk."""
+
+    def _is_overtaken(self, theirs):
+        return False
+
+
 class Twin(Host):
     is_honest = False
 
@@ -114,7 +121,7 @@ class Liar:
             return False
         if record.entry.head.term == term.hash and not record.entry.certificate.has(me):
             record = replace(record, entry=record.parent, parent=None)
-        host = Host(world, self.key, Member)
+        host = Host(world, self.key, Reformed)
         host.is_honest = False
         host.disk = replace(record, changes=())
         host.folders = dict(partner.folders)

@@ -50,7 +50,7 @@ def test_histories_are_linearizable_and_writes_resume(weather, is_wary):
 def test_wary_applications_outlast_thousands_of_storms(weather):
     count = {"swaps": 2_000, "usurper": 500}.get(weather, 200)
     endings, counts = play(weather, count, is_wary=True)
-    print(f"\n{weather}: {dict(endings)}, with {counts['writes']:,} writes and {counts['terms']:,} changes")
+    print(f"\n{weather}: {dict(endings)}, with {counts['writes']:,} confirmed writes")
 
     assert set(endings) <= {"whole", HELPED, "second failure", "one seat"}
 

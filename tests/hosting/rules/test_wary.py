@@ -10,13 +10,15 @@ from noria.hosting.host.third_seat import ThirdSeat
 from tests.hosting.linearizability import check_appends
 from tests.hosting.rules import broken
 from tests.hosting.rules.ledger import FINALITY_BLOCKS, MAIN_FINALITY_BLOCKS, RESET
-from tests.hosting.rules.liar import Liar
+from tests.hosting.rules.liar import Liar, ListsNobody
 from tests.hosting.rules.storm import RESUME_SECONDS, WHOLE_SECONDS
 from tests.hosting.rules.usurper import Greedy, Usurper
 from tests.hosting.rules.world import FOREVER, KEYS, TIMING, A, B, C, D, E, World
 
 pytestmark = pytest.mark.slow
 PAUSE_SECONDS = TIMING.silence + 3
+LONG_VACANCY = e.Timing(silence=3, patience=10, vacancy=40)
+"""The vacancy outlasts the patience, as on the main network."""
 
 
 def serving(rules=Member, *, is_wary=True, **options):
@@ -86,6 +88,20 @@ def test_a_dropped_host_that_returns_ends_the_wait_and_joins_again(victim):
     assert world.writes_within(3)
     assert world.is_whole_within(3)
     assert world.members[2] == victim
+    check_appends(world.history.operations)
+
+
+@pytest.mark.parametrize("victim", [A, C], ids=["leader", "follower"])
+def test_a_dropped_host_ends_the_wait_although_it_hears_the_members_before_the_chain(victim):
+    """After a partition it suspects both, and each of them suspects the other for its signed change."""
+    world = serving()
+    world.cut("chain", "finality", FOREVER)
+    world.isolate(victim, 3 * TIMING.silence)
+    world.cut(victim, "chain", 5 * TIMING.silence)
+    world.run(5 * TIMING.silence - 1)
+    assert (world.ledger.seats.term.number, world.members) == (1, (A, B, C))
+
+    assert world.writes_within(4)
     check_appends(world.history.operations)
 
 
@@ -343,12 +359,71 @@ def test_a_follower_cannot_have_a_host_listed_before_its_time():
     assert not world.run(TIMING.vacancy - 1, lambda: len(world.host(A).disk.entry.head.members) == 3)
 
 
+@pytest.mark.parametrize("is_wary", [False, True])
+def test_rival_listings_do_not_stop_the_two_honest_hosts(is_wary):
+    """The liar A gives B and C different heads that list C. It then shows C its first one, and leaves."""
+    usurper = Usurper(0, plot=("vetoes", A), is_wary=is_wary)
+    world = usurper.world
+    assert world.writes_within(5)
+    world.quieten()
+    world.judge.liars.add(A)
+    broken.refit(world.host(A).member, ListsNobody)
+    world.host(C).lose_disk()
+    assert world.run(WHOLE_SECONDS, lambda: world.host(C).member and world.host(C).member._copy)
+    world.kill(A)
+    base = world.host(B).member.record.entry
+    for link in (B, C), (C, B):
+        world.cut(*link, 1)
+    for host in (C, B):
+        listing = usurper.proposal(base, (A, B, C), world.new_write(b""), base.head.roots)
+        note = replace(listing, confirmed=base.certificate, recent=base.recent)
+        world.host(host).handle(e.Received(A, note))
+    assert world.run(0.9, lambda: world.host(C).disk.is_active)
+    first = world.host(C).disk.entry.certificate
+    assert first.head != world.host(B).disk.entry.head
+
+    assert world.run(TIMING.silence, lambda: world.members == (A, B, C))
+    world.host(C).handle(e.Received(A, replace(note, head=first)))
+    assert world.run(WHOLE_SECONDS, lambda: world.members == (B, C))
+
+
+@pytest.mark.parametrize("is_wary", [False, True])
+def test_a_dropped_leader_cannot_keep_the_next_term_busy(is_wary):
+    """Its last proposal is an update whose chunks it sends one at a time."""
+    usurper = Usurper(0, plot=("sends_one_long_decoy", A), is_wary=is_wary)
+    world = usurper.world
+    assert world.writes_within(5)
+    world.quieten()
+    usurper.delay_runs(world.host(C), lambda run: run.write.request == b"decoy" and FOREVER)
+    usurper.send_decoy()
+    world.kill(A)
+
+    assert world.run(PAUSE_SECONDS + FINALITY_BLOCKS + 2, lambda: world.members == (B, C))
+
+
+def test_a_member_gains_no_draw_by_sending_a_state_slowly_that_only_it_has_kept():
+    """The state was the newest when C began to copy it."""
+    usurper = Usurper(0, plot=("vetoes", A))
+    world = usurper.world
+    world.timing = LONG_VACANCY
+    for host in world.hosts:
+        host.restart()
+    assert world.writes_within(5)
+    delays = iter([FOREVER])
+    usurper.delay_runs(world.host(C), lambda run: not run.write and next(delays, None))
+    world.host(C).lose_disk()
+    assert world.run(WHOLE_SECONDS, lambda: world.members == (A, B))
+
+    assert world.is_whole_within(LONG_VACANCY.vacancy - 1)
+    assert world.ledger.seats.draws == 0
+
+
 @pytest.mark.parametrize("rules", [Member, broken.BlamesRushedHosts])
 def test_a_leader_gains_no_draw_by_listing_a_host_that_still_copies(rules):
     class Hasty(ThirdSeat):
         joiner = property(lambda self: self._own.confirmed_in_term and self.candidate)
 
-    timing = e.Timing(silence=3, patience=10, vacancy=40)
+    timing = LONG_VACANCY
     usurper = Usurper(0, rules, plot=("vetoes", A))
     world = usurper.world
     world.timing = timing

@@ -53,7 +53,7 @@ class Member:
         self._terms = Terms(self._own)
         self._seat = ThirdSeat(self._own)
         self._reads = Reads(self._own)
-        self._born = self._time = self._next_beat = now
+        self._born = self._time = self._next_beat = self._job_since = now
         self._offsets: dict[Address, float | None] = {}
         """How far each host's Unix time is ahead of `now`. Release 0.3.0 reports none."""
         self._entropy = b""
@@ -134,6 +134,9 @@ class Member:
             return
         is_reset = self.record.term.lease != self._term.lease
         self._begin_term()
+        # A follower's run has no deadline, so the old leader could keep it from signing in the new term.
+        if self._job and self._job.proposal:
+            self._own.actions.append(e.Abort())
         self._drop_writes(drops_all=is_reset)
         for waiting in self._backlog.writes.values():
             self._forward(waiting.write)
@@ -191,17 +194,22 @@ class Member:
                 self._confirm(whole)
         elif self._is_overtaken(theirs):
             own.store(is_active=False)
+            self._wrong = None
             self._drop_writes()
         elif own.conflicts(theirs):
             self._wrong = head.hash
 
     def _is_overtaken(self, theirs: Certificate) -> bool:
-        """Whether another head shows that this host has lost its disk, or was listed only in secret."""
+        """Whether another head shows that this host has lost its disk, or holds a listing in vain."""
         own, head = self._own, theirs.head
-        if head.counter < own.entry.head.counter or head.term != own.record.term.hash:
+        mine, term = own.entry.head, own.record.term
+        if head.counter < mine.counter or head.term != term.hash:
             return False
-        is_passed_over = not own.is_member(own.me) and head.members == own.record.term.members
-        return theirs.has(own.me) or (is_passed_over and theirs.is_confirmed)
+        # A host that has joined may have signed a rival of its listing, and given that up.
+        if theirs.has(own.me) and (own.me in term.members or head.counter > mine.counter):
+            return True
+        is_passed_over = head.members == term.members or head.parent == mine.parent
+        return is_passed_over and not own.is_member(own.me) and all(map(theirs.has, term.members))
 
     def _is_at_fault(self, host: Address) -> bool:
         own = self._own
@@ -362,7 +370,10 @@ class Member:
             return
         if not self._offered or self._offered.head.counter < base.head.counter:
             self._offered = base
-        # A liar could name an old state that only it has kept, and send that without end.
+        # A liar could send an old state that only it has kept, without end.
+        is_outdated = self._job and self._job.base.head.roots != self._offered.head.roots
+        if is_outdated and own.now - self._job_since > own.timing.patience:
+            own.actions.append(e.Abort())
         if self._job or not all(own.watch(host).is_known or own.is_silent(host) for host in term.members):
             return
         if note.head and own.me in note.head.head.members and base.head == self._offered.head:
@@ -401,6 +412,7 @@ class Member:
 
     def _run(self, job: _Job) -> None:
         self._job = job
+        self._job_since = self._own.now
         head = job.base.head
         time = max(head.time, job.write.time if job.write else 0)
         self._own.actions.append(e.Run(head.roots, job.write, time, bool(job.write and not job.proposal)))

@@ -105,6 +105,9 @@ class Terms:
         failed = next(host for host in own.others if host != partner)
         if own.watch(partner).is_shunned(own.now) or failed not in note.suspects:
             return
+        # The partner would not sign another change, and this host could then not accept the partner's.
+        if any(change.term.previous == note.term and len(change.signatures) == 2 for change in note.changes):
+            return
         is_offered = any(own.me in term.members for term in offers(note))
         if is_offered and own.now - own.watch(failed).suspected < own.timing.silence:
             self._shun(failed)
