@@ -51,6 +51,8 @@ HABITS = {
     "w+": "both = open('both', 'w+')\ndef act(word): return [both.write(word), both.seek(0), both.read()]",
     "r+": "Path('plus').touch()\nplus = open('plus', 'r+')\n"
     "def act(word): return print(word, file=plus, flush=True) or text('plus')",
+    "bare": "bare = os.open('bare', os.O_WRONLY | os.O_CREAT)\n"
+    "def act(word): return os.write(bare, word.encode()) and text('bare')",
     "wiped": "shutil.rmtree('up', ignore_errors=True)\nos.makedirs('up/a')\n"
     "def act(word): return Path('up/a', word).touch() or sorted(os.listdir('up/a'))",
     "json": "items = json.loads(text('items') or '[]')\n"
@@ -122,6 +124,27 @@ async def test_a_loss_that_no_start_up_mends_is_refused_or_named(tmp_path: Path)
         started = visitor.app.position.start_state
         await visitor.text("/number")
         assert visitor.app.position.start_state == started
+
+
+async def test_a_table_that_a_first_use_drops_and_the_times_of_files_are_named(tmp_path: Path) -> None:
+    source = """
+lazy = None
+def connection():
+    global lazy
+    if lazy is None:
+        lazy = sqlite3.connect("b.db")
+        lazy.executescript("drop table if exists t; create table t (x)")
+    return lazy
+def act(word): return connection().executescript("insert into t values (1)") and os.path.getmtime("b.db")
+"""
+    site = write(tmp_path, {"app.py": application({"lazy": source})})
+    async with visiting(site, tmp_path / "state") as visitor:
+        (warning,) = visitor.warnings()
+        assert warning.startswith("the application uses getmtime, but")
+        await visitor.text("/lazy")
+        await visitor.text("/lazy")
+        (warning,) = visitor.warnings()
+        assert warning.startswith("app.py:connection() drops the table t, and runs again in each request")
 
 
 @pytest.mark.parametrize("opening", ["gzip.open('a.gz', 'at')", "zipfile.ZipFile('a.zip', 'w')"])

@@ -22,11 +22,14 @@ read: Final[set[str]] = set()
 changed: Final[set[str]] = set()
 """The tables that this run may have changed. A request notes them only if the start-up has read any."""
 read_after_change: Final[set[str]] = set()
+dropped: Final[set[str]] = set()
+"""The tables that a request has dropped since `note_drops`."""
 
 PlainConnection: Final = sqlite3.Connection
 _connections: Final = WeakSet["Connection"]()
 _is_starting = True
 _is_query = False
+_notes_drops = False
 
 
 class Connection(sqlite3.Connection):
@@ -41,7 +44,7 @@ class Connection(sqlite3.Connection):
         self.create_function("randomblob", 1, lambda size: os.urandom(max(int(size or 0), 1)))
         if local_time.zone is not None:
             _follow_zone(self)
-        if _is_starting or read:
+        if _is_starting or read or _notes_drops:
             self.set_authorizer(None)
         if _is_starting:
             _connections.add(self)
@@ -79,6 +82,13 @@ def end_start_up() -> None:
         _for_each(lambda connection: connection.set_authorizer(connection._authorize))
 
 
+def note_drops(*, is_on: bool) -> None:
+    """Begin or cease to fill `dropped` from new connections, which slows their statements."""
+    global _notes_drops
+    _notes_drops = is_on
+    dropped.clear()
+
+
 def drop_cached_pages() -> None:
     """Let each connection see that its file has gone back to an earlier content."""
 
@@ -107,6 +117,8 @@ def _note(authorize: Callable[..., int] | None, action: int, table: str, *detail
     is_own = bool(table) and not table.startswith("sqlite_")
     if action == sqlite3.SQLITE_SELECT:
         _is_query = True
+    elif action == sqlite3.SQLITE_DROP_TABLE:
+        dropped.add(table)
     elif action in CHANGES:
         _is_query = False
         if is_own:

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, Final
 
-from . import own_code, walk, watches
+from . import databases, own_code, walk, watches
 from .advice import advise
 from .leftovers import instances
 from .watches import Watch
@@ -25,6 +25,7 @@ LATE_OBJECTS_MAX: Final = 200
 BATCH_VALUES: Final = 1000
 NAMES_MAX: Final = 10
 MONITORING_TOOL: Final = 4
+FILE_TIMES: Final = {"getmtime", "getctime", "st_mtime", "st_mtime_ns", "st_ctime", "st_ctime_ns"}
 FORGOTTEN: Final = "but each request forgets its changes to memory"
 REMEDY: Final = "keep such data in SQLite or in a file"
 REMEDIES: Final = {
@@ -80,6 +81,11 @@ def end_start_up(roots: dict[str, Any]) -> None:
     names = own_code.Names()
     for code in {function.__code__ for function in functions}:
         names.add(code)
+    if used := names.used & FILE_TIMES:
+        advise(
+            f"the application uses {min(used)}, but the files that it writes always show the current time; "
+            "to sort or expire them, keep their times in SQLite or in their names"
+        )
     _walk = walk.Walk(names, thorough=THOROUGH.exists())
     modules = list(sys.modules.items())
     _walk.follow([(name, module) for name, module in modules if own_code.file_of(name)], OBJECTS_MAX)
@@ -201,24 +207,35 @@ def _watch_late_values(codes: list[CodeType]) -> None:
 
     properties = {getattr(each.func, "__code__", None) for each in instances(cached_property)}
 
+    def on_start(_code: CodeType, _offset: int) -> Any:
+        databases.note_drops(is_on=True)
+        return monitoring.DISABLE
+
     def on_return(code: CodeType, _offset: int, value: Any) -> Any:
         # A property's value lasts only as long as its object.
         if code in properties and not _walk.has_seen(sys._getframe(1).f_locals.get(code.co_varnames[0])):
             return None
         if not issubclass(type(value), watches.SCALARS_AND_TIMES):
             name = f"{code.co_filename.removeprefix(own_code.FOLDER)}:{code.co_qualname}()"
+            for table in sorted(databases.dropped):
+                advise(
+                    f"{name} drops the table {table}, and runs again in each request; remove that statement"
+                )
             made = _walk.follow([(name, value)], LATE_OBJECTS_MAX)
             if code in _remembered or code in properties:
                 _late.append(Batch(made))
             else:
                 _made_by_getters[id(value)] = made
+        databases.note_drops(is_on=False)
         return monitoring.DISABLE
 
     monitoring.use_tool_id(MONITORING_TOOL, "noria")
-    monitoring.register_callback(MONITORING_TOOL, monitoring.events.PY_RETURN, on_return)
+    events = monitoring.events
+    monitoring.register_callback(MONITORING_TOOL, events.PY_START, on_start)
+    monitoring.register_callback(MONITORING_TOOL, events.PY_RETURN, on_return)
     for code in codes:
         if code in _remembered or code in properties or own_code.is_getter(code):
-            monitoring.set_local_events(MONITORING_TOOL, code, monitoring.events.PY_RETURN)
+            monitoring.set_local_events(MONITORING_TOOL, code, events.PY_START | events.PY_RETURN)
 
 
 def _import(loader: SourceFileLoader, module: ModuleType) -> None:

@@ -3,15 +3,21 @@
 import io
 import json
 import os
+import sqlite3
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from .advice import advise
+from .databases import paths
 
 POSITIONS: Final = Path("/noria-positions")
 """The positions by inode number, which is a hash of the path. No start-up may read this file."""
 
+DESCRIPTORS_MAX: Final = 256
+
+opened_bare: Final[set[str]] = set()
+"""The paths that the start-up has opened for writing with `os.open`."""
 _files: Final[dict[str, Any]] = {}
 _parked: Final[dict[int, str]] = {}
 _positions: Final[dict[str, int]] = {}
@@ -21,6 +27,7 @@ _duplicates: Final[dict[str, int]] = {}
 
 def end_start_up(things: list[Any]) -> None:
     """Adopt the files among these flushed things."""
+    things = things + _around_bare_descriptors(things)
     # The outermost layer of a file comes last, and replaces the inner ones.
     for layer in (io.FileIO, io.BufferedWriter | io.BufferedRandom, io.TextIOWrapper):
         for file in (each for each in things if isinstance(each, layer)):
@@ -30,6 +37,25 @@ def end_start_up(things: list[Any]) -> None:
                 _files[str(os.fstat(raw.fileno()).st_ino)] = file
                 if layer is io.FileIO:
                     _park(raw)
+
+
+def _around_bare_descriptors(things: list[Any]) -> list[io.FileIO]:
+    """Return a file object for each descriptor from `os.open` that is still open and has none."""
+    owned = {each.fileno() for each in things if isinstance(each, io.FileIO) and not each.closed}
+    connections = (each for each in things if isinstance(each, sqlite3.Connection))
+    candidates = opened_bare.difference(*map(paths, connections))
+    found = []
+    for number in range(3, DESCRIPTORS_MAX if candidates else 0):
+        with suppress(OSError):
+            if number not in owned and os.fstat(number).st_ino in map(_inode, candidates):
+                found.append(io.FileIO(number, "w", closefd=False))
+    return found
+
+
+def _inode(path: str) -> int | None:
+    with suppress(OSError):
+        return os.stat(path).st_ino  # noqa: PTH116
+    return None
 
 
 def _is_positioned(raw: io.FileIO) -> bool:

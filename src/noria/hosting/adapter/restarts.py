@@ -173,7 +173,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
             _is_busy = False
 
 
-def _on_open(given: Any, _mode: object, flags: int) -> None:
+def _on_open(given: Any, mode: str | None, flags: int) -> None:
     if not (path := _absolute(given)):
         return
     if flags & os.O_RDONLY == os.O_RDONLY:
@@ -185,6 +185,8 @@ def _on_open(given: Any, _mode: object, flags: int) -> None:
             _read_after_change.add(path)
     if flags & os.O_WRONLY:
         _keep(path)
+        if mode is None and not flags & os.O_APPEND:
+            open_files.opened_bare.add(path)
 
 
 def _on_listing(given: Any) -> None:
