@@ -262,10 +262,10 @@ servers:
 # Third-party programs that tests and benchmarks compare with. Without npm those tests are skipped.
 peers:
 	@if command -v npm >/dev/null; then $(MAKE) $(STAMPS)/peers; \
-		else echo "npm is not installed: comparisons with anvil, cast and ethers are skipped"; fi
+		else echo "npm is not installed: comparisons with anvil, cast, ethers and solc are skipped"; fi
 
 $(STAMPS)/peers: tests/peers/package.json tests/peers/package-lock.json
-	$(call say,Peers from npm: anvil$(comma) cast$(comma) ethers)
+	$(call say,Peers from npm: anvil$(comma) cast$(comma) ethers$(comma) solc)
 	@mkdir -p $(PEERS) $(@D) && cp $^ $(PEERS)/
 	@cd $(PEERS) && npm ci --no-fund --no-audit --loglevel=error
 	@touch $@

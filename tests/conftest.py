@@ -191,6 +191,12 @@ def ethers_path() -> Path:
     return _peer("ethers")
 
 
+@pytest.fixture(scope="session")
+def solc_path() -> Path:
+    """The Solidity compiler for Node.js; the test is skipped where npm has not brought it."""
+    return _peer("solc")
+
+
 def _peer(name: str) -> Path:
     path = PEERS / name
     if not path.exists():

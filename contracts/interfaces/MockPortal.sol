@@ -12,6 +12,7 @@ MockPortal constant MOCK_PORTAL = MockPortal(address(PORTAL));
 ///     require(MOCK_PORTAL.answer(MOCK_PORTAL.lastId(), abi.encode(int256(21))));
 ///
 /// It has the real limits, but other ids, token addresses and gas costs. It accepts every source and every child.
+/// Its main chain has the fork `repairs`.
 /// Set `isolate = true` in foundry.toml. A test is otherwise one transaction, in which a callback needs far too little gas.
 contract MockPortal is IPortal {
     enum Kind { None, Ask, Send, SendToken }
@@ -27,6 +28,12 @@ contract MockPortal is IPortal {
         bytes data; // The input or the message
         uint256 callbackGas;
         address token;
+        uint256 amount;
+    }
+
+    struct Waiting {
+        address token;
+        address to;
         uint256 amount;
     }
 
@@ -57,6 +64,12 @@ contract MockPortal is IPortal {
     mapping(bytes32 id => Call) private calls;
     mapping(bytes32 id => Callback) private failed;
     mapping(address token => bool) private isMinted;
+    mapping(bytes letter => Waiting) private waiting;
+
+    modifier onlyMain() {
+        require(thisChain == 0, "MockPortal: a child does not have this call");
+        _;
+    }
 
     // ------------------------------------------------------------ for the test
 
@@ -78,13 +91,19 @@ contract MockPortal is IPortal {
 
     /// Close a request with an answer. Returns whether the callback succeeded within its gas.
     function answer(bytes32 id, bytes calldata data) external returns (bool) {
-        return close(id, data, "", cost);
+        return close(id, data, "", cost, calls[id].callbackGas);
+    }
+
+    /// Close a child's request with an answer that its courier has resent. The callback waits for `retry`.
+    function answerResent(bytes32 id, bytes calldata data) external {
+        require(thisChain != 0, "MockPortal: only a child's answer is resent");
+        close(id, data, "", cost, 0);
     }
 
     /// Close a request with an error. Returns whether the callback succeeded within its gas.
     function fail(bytes32 id, bytes calldata err) external returns (bool) {
         require(err.length != 0, "MockPortal: an error is not empty");
-        return close(id, "", err, cost);
+        return close(id, "", err, cost, calls[id].callbackGas);
     }
 
     /// Deliver a message from another chain, with the most gas that a sender can order.
@@ -113,10 +132,16 @@ contract MockPortal is IPortal {
     /// Let tokens arrive. The main chain releases locked ones, and a child mints `localToken(mainToken)`.
     function receiveToken(address mainToken, address to, uint256 amount) external {
         address token = localToken(mainToken);
-        if (thisChain == 0) return move(token, abi.encodeCall(MockPortalToken.transfer, (to, amount)));
+        if (thisChain == 0) return release(token, to, amount);
         if (!isMinted[token]) new MockPortalToken{salt: bytes32(uint256(uint160(mainToken)))}().describe(mainToken);
         isMinted[token] = true;
         MockPortalToken(token).mint(to, amount);
+    }
+
+    /// Let tokens wait on the main chain, as if their delivery had failed. Returns the letter for `take`.
+    function holdToken(address token, address to, uint256 amount) external onlyMain returns (bytes memory letter) {
+        letter = abi.encode(newId());
+        waiting[letter] = Waiting(token, to, amount);
     }
 
     // ------------------------------------------------------------ IPortal
@@ -141,27 +166,55 @@ contract MockPortal is IPortal {
         payable
         returns (bytes32)
     {
-        checkLetter(chain, to, data.length, callbackGas);
-        Call storage call = record(Kind.Send, chain, to);
-        (call.data, call.callbackGas) = (data, callbackGas);
-        return post();
+        return sendMessage(chain, to, data, callbackGas, msg.sender);
+    }
+
+    function send(uint256 chain, address to, bytes calldata data, uint256 callbackGas, address refundTo)
+        external
+        payable
+        onlyMain
+        returns (bytes32)
+    {
+        return sendMessage(chain, to, data, callbackGas, refundTo);
     }
 
     function sendToken(uint256 chain, address token, address to, uint256 amount) external payable returns (bytes32) {
-        checkLetter(chain, to, 0, 0);
-        if (thisChain == 0) {
-            uint256 before = MockPortalToken(token).balanceOf(address(this));
-            move(token, abi.encodeCall(MockPortalToken.transferFrom, (msg.sender, address(this), amount)));
-            amount = MockPortalToken(token).balanceOf(address(this)) - before;
-        } else {
-            require(chain == 0, "Portal: tokens leave a child only for the main chain");
-            require(isMinted[token], "Portal: the token did not come from the main chain");
-            MockPortalToken(token).burn(msg.sender, amount);
-        }
-        require(amount != 0, "Portal: the amount is zero");
-        Call storage call = record(Kind.SendToken, chain, to);
-        (call.token, call.amount) = (token, amount);
-        return post();
+        return sendTokens(chain, token, to, amount, msg.sender);
+    }
+
+    function sendToken(uint256 chain, address token, address to, uint256 amount, address refundTo)
+        external
+        payable
+        onlyMain
+        returns (bytes32)
+    {
+        return sendTokens(chain, token, to, amount, refundTo);
+    }
+
+    /// The cost, if the test has set one. Otherwise the real quote for a child whose inbox is short.
+    function quote(uint256 chain, uint256 size, uint256 baseFee) external view onlyMain returns (uint256) {
+        require(chain != 0 && chain < CHILD_IDS, "Portal: no child with Portal has this number");
+        return cost != 0 ? cost : 40 * (16_832 + size) * (baseFee > 1 gwei ? baseFee : 1 gwei);
+    }
+
+    /// The cost, but at least the 1 wei that every budget needs.
+    function quoteAsk(bytes32, uint256, uint256) external view onlyMain returns (uint256) {
+        return cost != 0 ? cost : 1;
+    }
+
+    function take(bytes calldata letter, uint256 amount) external onlyMain {
+        Waiting memory tokens = waiting[letter];
+        require(tokens.to != address(0), "MockPortal: no such waiting letter");
+        require(msg.sender == tokens.to, "Portal: only the recipient takes");
+        require(amount <= tokens.amount, "Portal: the letter holds less than this amount");
+        require(amount != 0, "Portal: the child does not hold this amount");
+        delete waiting[letter];
+        release(tokens.token, msg.sender, amount);
+    }
+
+    /// The mock plays one chain, so it forwards no answer. `answerResent` shows the effect on a child.
+    function resend(bytes calldata) external payable onlyMain {
+        revert("Portal: not a forwarded answer");
     }
 
     function localToken(address mainToken) public view returns (address) {
@@ -174,18 +227,57 @@ contract MockPortal is IPortal {
     function expire(bytes32 id) external {
         uint256 wait = thisChain == 0 ? 75 seconds : 2 days;
         require(block.timestamp >= calls[id].time + wait, "Portal: too early to expire");
-        close(id, "", "expired", 0);
+        close(id, "", "expired", 0, calls[id].callbackGas);
     }
 
     function collect(address who) external {
-        uint256 amount = owed[who];
-        require(amount != 0, "Portal: nothing is owed");
-        owed[who] = 0;
-        (bool ok,) = who.call{value: amount}("");
-        require(ok, "Portal: the recipient refused");
+        payOwed(who, who);
+    }
+
+    function collectTo(address to) external onlyMain {
+        checkCall(to, 0);
+        payOwed(msg.sender, to);
     }
 
     // ------------------------------------------------------------ internals
+
+    function sendMessage(uint256 chain, address to, bytes calldata data, uint256 callbackGas, address refundTo)
+        private
+        returns (bytes32)
+    {
+        checkLetter(chain, to, data.length, callbackGas);
+        Call storage call = record(Kind.Send, chain, to);
+        (call.data, call.callbackGas) = (data, callbackGas);
+        return post(refundTo);
+    }
+
+    function sendTokens(uint256 chain, address token, address to, uint256 amount, address refundTo) private returns (bytes32) {
+        checkLetter(chain, to, 0, 0);
+        if (thisChain == 0) {
+            require(!hasInterface(token, 0x80ac58cd) || hasInterface(token, 0xffffffff), "Portal: an NFT could never leave");
+            uint256 before = MockPortalToken(token).balanceOf(address(this));
+            bytes memory data = abi.encodeCall(MockPortalToken.transferFrom, (msg.sender, address(this), amount));
+            require(move(token, data), "Portal: the token refused the transfer");
+            amount = MockPortalToken(token).balanceOf(address(this)) - before;
+            require(amount != 0, "Portal: no tokens arrived");
+        } else {
+            require(chain == 0, "Portal: tokens leave a child only for the main chain");
+            require(isMinted[token], "Portal: the token did not come from the main chain");
+            require(amount != 0, "Portal: the amount is zero");
+            MockPortalToken(token).burn(msg.sender, amount);
+        }
+        Call storage call = record(Kind.SendToken, chain, to);
+        (call.token, call.amount) = (token, amount);
+        return post(refundTo);
+    }
+
+    function payOwed(address who, address to) private {
+        uint256 amount = owed[who];
+        require(amount != 0, "Portal: nothing is owed");
+        owed[who] = 0;
+        (bool ok,) = to.call{value: amount}("");
+        require(ok, "Portal: the recipient refused");
+    }
 
     function newId() private returns (bytes32) {
         return lastId = keccak256(abi.encode(++counter));
@@ -198,8 +290,9 @@ contract MockPortal is IPortal {
         (call.chain, call.to) = (chain, to);
     }
 
-    function post() private returns (bytes32) {
-        if (thisChain == 0) charge(msg.sender, "Portal: the value is below the entry's price");
+    function post(address refundTo) private returns (bytes32) {
+        checkCall(refundTo, 0);
+        if (thisChain == 0) charge(refundTo, "Portal: the value is below the entry's price");
         else require(msg.value != 0, "Portal: the reward must be at least 1 wei");
         return lastId;
     }
@@ -212,17 +305,19 @@ contract MockPortal is IPortal {
     function pay(address to, uint256 amount) private {
         if (amount == 0) return;
         (bool ok,) = to.call{value: amount, gas: 0}("");
-        if (!ok) owed[to] += amount;
+        if (ok) return;
+        owed[to] += amount;
+        if (thisChain == 0) emit Owed(to, amount);
     }
 
-    function close(bytes32 id, bytes memory data, bytes memory err, uint256 price) private returns (bool) {
+    function close(bytes32 id, bytes memory data, bytes memory err, uint256 price, uint256 gas) private returns (bool) {
         require(isOpen[id], "Portal: no such open request");
         require(data.length + err.length <= TEXT_MAX, "Portal: an answer has at most 1,024 bytes");
         isOpen[id] = false;
         Call storage call = calls[id];
         if (call.chain != 0 && call.value > price) pay(call.to, call.value - price);
         bytes memory input = abi.encodeCall(IPortalClient.handleOracleFulfillment, (id, data, err));
-        return attempt(id, call.sender, input, call.callbackGas);
+        return attempt(id, call.sender, input, gas);
     }
 
     function attempt(bytes32 id, address to, bytes memory data, uint256 callbackGas) private returns (bool ok) {
@@ -232,10 +327,27 @@ contract MockPortal is IPortal {
         if (!ok) (failed[id], lastRevert) = (Callback(to, data), output);
     }
 
-    function move(address token, bytes memory data) private {
+    function release(address token, address to, uint256 amount) private {
+        uint256 before = MockPortalToken(token).balanceOf(address(this));
+        bool isTrue = move(token, abi.encodeCall(MockPortalToken.transfer, (to, amount)));
+        bool hasMoved = MockPortalToken(token).balanceOf(address(this)) + amount <= before;
+        require(isTrue || hasMoved, "Portal: the token refused the transfer");
+    }
+
+    /// Returns whether the token reports success.
+    function move(address token, bytes memory data) private returns (bool) {
         (bool ok, bytes memory output) = token.call(data);
-        ok = ok && (output.length == 0 ? token.code.length != 0 : abi.decode(output, (bool)));
         require(ok, "Portal: the token refused the transfer");
+        return output.length == 0 || isOne(output);
+    }
+
+    function hasInterface(address token, bytes4 id) private view returns (bool) {
+        (bool ok, bytes memory output) = token.staticcall{gas: 100_000}(abi.encodeWithSignature("supportsInterface(bytes4)", id));
+        return ok && isOne(output);
+    }
+
+    function isOne(bytes memory output) private pure returns (bool) {
+        return output.length >= 32 && uint256(bytes32(output)) == 1;
     }
 
     function checkCall(address to, uint256 callbackGas) private view {
@@ -266,9 +378,9 @@ contract MockPortalToken {
     function describe(address mainToken) external {
         require(msg.sender == address(PORTAL), "only Portal describes");
         (bool ok, bytes memory output) = mainToken.staticcall(abi.encodeWithSignature("name()"));
-        if (ok && output.length > 64) name = abi.decode(output, (string));
+        if (ok && output.length > 64) name = cut(abi.decode(output, (bytes)));
         (ok, output) = mainToken.staticcall(abi.encodeWithSignature("symbol()"));
-        if (ok && output.length > 64) symbol = abi.decode(output, (string));
+        if (ok && output.length > 64) symbol = cut(abi.decode(output, (bytes)));
         (ok, output) = mainToken.staticcall(abi.encodeWithSignature("decimals()"));
         if (ok && output.length >= 32 && uint256(bytes32(output)) <= 255) decimals = abi.decode(output, (uint8));
     }
@@ -300,6 +412,16 @@ contract MockPortalToken {
     function transferFrom(address from, address to, uint256 amount) external returns (bool) {
         if (allowance[from][msg.sender] != type(uint256).max) allowance[from][msg.sender] -= amount;
         return move(from, to, amount);
+    }
+
+    /// At most 64 bytes, which end between two characters.
+    function cut(bytes memory text) private pure returns (string memory) {
+        if (text.length <= 64) return string(text);
+        uint256 length = 64;
+        while (length > 61 && text[length] >> 6 == 0x02) length--;
+        bytes memory kept = new bytes(length);
+        for (uint256 i = 0; i < length; i++) kept[i] = text[i];
+        return string(kept);
     }
 
     function move(address from, address to, uint256 amount) private returns (bool) {

@@ -85,8 +85,11 @@ class Chain:
         state = self.states[letter]
         require(state == WAITING or (state == FAILED and not first_only and self.works(letter)))
 
+    def would_succeed(self, letter: Letter) -> bool:
+        return self.works(letter) and (letter.gas >= ENOUGH_GAS or self.states[letter] == FAILED)
+
     def attempt(self, letter: Letter) -> None:
-        succeeds = self.works(letter) and (letter.gas >= ENOUGH_GAS or self.states[letter] == FAILED)
+        succeeds = self.would_succeed(letter)
         self.states[letter] = DONE if succeeds else FAILED
         self.called += [letter] * succeeds
 
@@ -151,9 +154,10 @@ class Order:
 class Main(Chain):
     """`taxed` is a token that loses a tenth in each transfer. A token in `broken` refuses transfers."""
 
-    def __init__(self, actors, children: dict[int, Child], taxed: bytes) -> None:
+    def __init__(self, actors, children: dict[int, Child], taxed: bytes, has_repairs: bool) -> None:
         super().__init__(MAIN, actors)
         self.children, self.taxed = children, taxed
+        self.has_repairs = has_repairs
         self.rewards, self.locked = Counter(), Counter()
         self.arrived, self.relayed, self.orders = set(), {}, 0
 
@@ -237,6 +241,8 @@ class Main(Chain):
             self.states[letter] = DONE
             self.pay(caller, money)
         else:
+            if self.has_repairs and caller in self.actors:
+                require(self.would_succeed(letter))
             self.pay(caller, money)
             self.attempt(letter)
         del self.rewards[letter.source, letter]

@@ -203,6 +203,26 @@ def test_the_main_chain_forwards_a_message_once_for_its_reward_and_the_value(wor
         child.deliver(letter)
 
 
+def test_a_letter_for_one_child_runs_on_no_other_chain(world, child):
+    other = world.start()
+    letter = world.message(child.number, child.install("client"))
+    assert child.deliver(letter) == [Delivered(letter.id, letter.hash, True)]
+    for chain in (other, world):
+        with refused("has not arrived"):
+            chain.deliver(letter)
+
+
+def test_a_message_to_a_child_without_an_operator_arrives_with_an_escape(world, child):
+    client = child.install("client")
+    child.halt()
+    child.settle()
+    letter = world.message(child.number, client)
+    assert child.status(letter).state == LetterState.UNKNOWN
+    child.force(child.sign(PORTAL, 0, calls.deliver_call(letter), gas=calls.deliver_gas_limit(letter)))
+    child.escape()
+    assert child.status(letter).state == LetterState.DONE
+
+
 def test_only_portals_outbox_messages_arrive(world, child):
     child.transact(ALICE, hub_calls.send_call(int.from_bytes(FORGED.hash), REFUND), 5, GATEWAY)
     assert (child.bring(FORGED), world.balance(REFUND)) == ([], 5)

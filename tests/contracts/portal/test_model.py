@@ -15,6 +15,7 @@ from noria.bindings.market.calls import call_data
 from noria.bindings.portal import calls, views
 from noria.bindings.portal.events import Closed, Delivered, Written
 from noria.bindings.portal.letters import MAIN, Answer, Letter, Tokens
+from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import BURNED, ORACLE_HUB, PORTAL
 from noria.oracle.hub import views as oracle_views
 from noria.primitives.hashes import keccak256
@@ -22,13 +23,11 @@ from tests.cases import CASES
 from tests.childchain.hub.world import HUB
 from tests.contracts.portal import rules
 from tests.contracts.portal.rules import ANSWER, DONE, ENOUGH_GAS, MESSAGE, TOKENS, Order, Refused, Request
-from tests.contracts.portal.world import ALICE, REFUND, World
+from tests.contracts.portal.world import ALICE, IDLE, REFUND, SILENT, TAX, WITHOUT_REPAIRS, World
 
 HONEST, FALSE, WITHOUT_PORTAL = (1, 2), 3, 4
 TARGETS = [0, 0, 0, 1, 1, 2, 2, 3, 3, 4, 5]
 PLENTY = 10**16
-SILENT, RETURNS_FALSE, TAX = 1, 2, 4
-"""Modes of ``token.vy``."""
 CALLED = keccak256(b"Called(bytes32)")
 
 
@@ -43,14 +42,14 @@ def digest(letter: Letter) -> bytes:
 class History:
     """Alice pays the value and gas of all calls, so an actor's balance is what `Portal` has paid it."""
 
-    def __init__(self, world: World, seed: int) -> None:
+    def __init__(self, world: World, seed: int, has_repairs: bool) -> None:
         self.world, self.random = world, random.Random(seed)
         self.chains = [world, world.start(), world.start(), world.start()]
         world.start(portal=False)
         actors = [[chain.install("actor") for _ in range(3)] for chain in self.chains]
         self.modes = {world.install("token"): mode for mode in (SILENT, TAX)}
         children = {number: rules.Child(number, actors[number]) for number in (*HONEST, FALSE)}
-        self.main = rules.Main(actors[MAIN], children, taxed=list(self.modes)[1])
+        self.main = rules.Main(actors[MAIN], children, list(self.modes)[1], has_repairs)
         self.models = [self.main, *children.values()]
         self.local = {token: self.chains[1].read(views.read_local_token, token) for token in self.modes}
         for token, mode in self.modes.items():
@@ -98,16 +97,19 @@ class History:
     # ------------------------------------------------------------ comparisons
 
     def call(self, number: int, actor: bytes, data: bytes, value: int, rule, *arguments) -> None:
-        """Apply a rule, and let an actor make the same call of `Portal`."""
-        chain, data = self.chains[number], call_data("act(address,bytes)", PORTAL, data)
+        """Apply a rule, and let an actor, or Alice herself, make the same call of `Portal`."""
+        chain = self.chains[number]
+        to = PORTAL if actor == ALICE.address else actor
+        if to != PORTAL:
+            data = call_data("act(address,bytes)", PORTAL, data)
         try:
             rule(*arguments)
         except Refused:
             with pytest.raises(CallReverted):
-                chain.transact(ALICE, data, value, actor)
+                chain.transact(ALICE, data, value, to)
         else:
             self.applied.add(rule.__qualname__)
-            self.compare(number, chain.transact(ALICE, data, value, actor))
+            self.compare(number, chain.transact(ALICE, data, value, to))
 
     def compare(self, number: int, events) -> None:
         chain, model = self.chains[number], self.models[number]
@@ -303,6 +305,7 @@ class History:
             letter.recipient if letter.recipient in model.actors and self.pick(0, 1) else self.actor(number)
         )
         if number == MAIN:
+            actor = self.pick(actor, actor, ALICE.address)
             money = (actor, value, self.entry_price(letter.data))
             self.call(MAIN, actor, data, value, model.deliver, letter, first_only, *money)
         else:
@@ -328,7 +331,7 @@ class History:
     def toggle_token(self) -> None:
         token = self.pick(*self.modes, *[token for token in self.modes if token in self.main.broken] * 9)
         self.main.broken ^= {token}
-        self.set_mode(token, RETURNS_FALSE if token in self.main.broken else self.modes[token])
+        self.set_mode(token, IDLE if token in self.main.broken else self.modes[token])
 
     def wait(self) -> None:
         self.world.mine(self.pick(86_400, rules.TWO_DAYS))
@@ -398,8 +401,10 @@ STEPS = {
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3 * CASES))
 def test_the_contracts_follow_the_rules_in_a_random_history(tmp_path, seed):
-    with World(tmp_path, hub=replace(HUB, window_seconds=30, answer_seconds=20)) as world:
-        history = History(world, seed)
+    has_repairs = seed % 3 != 0
+    forks = FORKS_AT_GENESIS if has_repairs else WITHOUT_REPAIRS
+    with World(tmp_path, forks=forks, hub=replace(HUB, window_seconds=30, answer_seconds=20)) as world:
+        history = History(world, seed, has_repairs)
         for _ in range(10):
             for step in history.random.choices(list(STEPS), list(STEPS.values()), k=80):
                 step(history)

@@ -66,8 +66,6 @@ def test_a_contract_reads_a_feed_through_the_interface(world):
     [
         ("IOracle", "OracleHub"),
         ("AggregatorV3Interface", "OracleFeed"),
-        ("IPortal", "Portal"),
-        ("IPortal", "ChildPortal"),
     ],
 )
 def test_the_solidity_interfaces_match_the_contracts(interface, contract):

@@ -84,7 +84,7 @@ HOSTING_FORK: Final = "hosting"
 """The fork that pays miners to keep web applications running."""
 
 REPAIRS: Final = "repairs"
-"""The fork that repays couriers, returns change, bounds dismissed hosts' pay and lets founders retire."""
+"""The fork that mends `Portal` on the main chain, bounds dismissed hosts' pay and lets founders retire."""
 
 
 @dataclass(frozen=True, slots=True)

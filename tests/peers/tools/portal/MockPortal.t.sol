@@ -25,6 +25,10 @@ contract Counter {
     }
 }
 
+contract LongName {
+    string public name = unicode"円円円円円円円円円円円円円円円円円円円円円円";
+}
+
 /// Its callbacks need more than 40,000 gas. It accepts money only if told to, and that needs more than 2,300.
 contract MockPortalTest {
     Cheats constant vm = Cheats(address(uint160(uint256(keccak256("hevm cheat code")))));
@@ -93,6 +97,30 @@ contract MockPortalTest {
         require(call.kind == MockPortal.Kind.Send && call.chain == 2 && call.to == PAYEE && received == 0);
         PORTAL.collect(address(this));
         require(received == 7 && MOCK_PORTAL.owed(address(this)) == 0);
+    }
+
+    function testChangeGoesToTheRefundAddressOrWaitsForCollectTo() external {
+        PORTAL.send{value: PORTAL.quote(2, 2, block.basefee) + 1}(2, PAYEE, "hi", 5, PAYEE);
+        require(PAYEE.balance == 1 && PORTAL.quoteAsk("rain", 5, block.basefee) == 3);
+        PORTAL.send{value: 10}(2, PAYEE, "hi", 5);
+        PORTAL.collectTo(PAYEE);
+        require(PAYEE.balance == 8 && MOCK_PORTAL.owed(address(this)) == 0);
+    }
+
+    function testAResentAnswerWaitsForARepetition() external {
+        MOCK_PORTAL.setChain(1);
+        bytes32 id = PORTAL.ask{value: 10}("rain", "", 99_000, PAYEE);
+        MOCK_PORTAL.answerResent(id, "wet");
+        require(PAYEE.balance == 7 && callbacks == 0);
+        MOCK_PORTAL.retry(id);
+        require(got == keccak256(abi.encode(id, "wet", "")));
+    }
+
+    function testALongNameIsCutBetweenTwoCharacters() external {
+        MOCK_PORTAL.setChain(1);
+        address token = address(new LongName());
+        MOCK_PORTAL.receiveToken(token, PAYEE, 1);
+        require(bytes(MockPortalToken(PORTAL.localToken(token)).name()).length == 63);
     }
 
     function testAChildKeepsTheBudgetUntilTheRequestCloses() external {
