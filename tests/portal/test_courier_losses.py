@@ -13,7 +13,7 @@ from noria.portal.courier.resending import can_resend
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import GWEI, NOR
-from tests.contracts.portal.world import LATE_REPAIRS, REPAIRS_TIME, WITHOUT_REPAIRS
+from tests.contracts.portal.world import HUNGRY, LATE_REPAIRS, REPAIRS_TIME, REVERT, WITHOUT_REPAIRS
 from tests.portal.farm import ALICE, BUDGET, GAS, STRANGER, open_farm, page_source
 
 pytestmark = pytest.mark.long
@@ -110,6 +110,48 @@ async def test_the_status_names_the_answer_that_overtook_its_copy(farm, child, h
     await farm.rounds()
     status = await farm.status(asked.id)
     assert (status.is_done, status.letter) == (True, letter)
+
+
+async def resent_by_a_stranger(farm, child, asked):
+    """Let a stranger relay, forward and resend before the courier's next step. Return the copy."""
+    await farm.parent.advance(1)
+    await farm.send(calls.relay_call(1, asked), NOR, key=STRANGER)
+    await farm.panel.answer()
+    letter = (await farm.status(asked.id)).letter
+    await farm.send(calls.deliver_call(letter), NOR, key=STRANGER)
+    await farm.send(calls.resend_call(letter), NOR, key=STRANGER)
+    return letter.without_callback
+
+
+@pytest.mark.parametrize("deliverer", ["courier", "stranger"])
+async def test_a_stranger_cannot_stop_a_sound_callback_by_resending(farm, child, deliverer):
+    asked = await child.ask()
+    copy = await resent_by_a_stranger(farm, child, asked)
+    if deliverer == "stranger":
+        await child.kill()
+        await child.start(courier=False)
+        await farm.until(asked.id, "arrived")
+        await child.send(calls.deliver_call(copy))
+        await child.kill()
+        await child.start()
+    await farm.until(asked.id)
+    assert len(await child.callbacks()) == 1
+
+
+@pytest.mark.parametrize("fault", ["reverts", "needs more gas", "fits no block", "gas is too dear"])
+async def test_it_spends_nothing_on_a_resent_callback_that_would_not_have_run(farm, fault):
+    child = await farm.child(price=10 * GWEI if fault == "gas is too dear" else None)
+    client = await child.install_heavy() if fault == "fits no block" else None
+    await child.behave({"reverts": REVERT, "needs more gas": HUNGRY}.get(fault, 0))
+    asked = await child.ask(gas=400_000, client=client)
+    await resent_by_a_stranger(farm, child, asked)
+    await farm.until(asked.id, "callback_failed")
+    before = await child.access.nonce(child.account.address)
+    with capture_logs() as logs:
+        await farm.rounds(16)
+    assert await stages(farm, asked) == ["callback_failed"]
+    assert await child.access.nonce(child.account.address) == before
+    assert [each["event"] for each in logs].count("transaction_dropped") <= 1
 
 
 @pytest.mark.parametrize("farm", [WITHOUT_REPAIRS], indirect=True)

@@ -5,12 +5,20 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Coroutine
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, NoReturn
 
 import structlog
 
 from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds, TooMuchState
-from noria.bindings.portal.calls import EXPIRY_SECONDS, courier_allowance, forward_reward
+from noria.bindings.portal.calls import (
+    EXPIRY_SECONDS,
+    courier_allowance,
+    deliver_call,
+    deliver_gas_limit,
+    forward_reward,
+)
 from noria.bindings.portal.events import Asked, Forwarded, Relayed, Written, decode_event, topic_of
 from noria.bindings.portal.letters import MAIN, Letter
 from noria.bindings.portal.views import has_repairs
@@ -157,6 +165,8 @@ class Courier:
             )
             if status and (status.closed or status.stage is Stage.OUT_OF_SIGHT or status.hub_id is None):
                 self._advances.open.discard(item.id)
+            if status and status.action is Action.RETRY:
+                await self._repeat_if_resent(status)
             if status is None or self._is_over(status):
                 is_over = True  # A reorganisation reads its logs again.
             elif status.until is not None:
@@ -283,6 +293,22 @@ class Courier:
         await resend(self._main, self._account.main, letter, timeout_seconds=INCLUSION_SECONDS)
         _log.info("courier_step", id=f"0x{status.id.hex()}", step="resend")
         return True
+
+    async def _repeat_if_resent(self, status: Status) -> None:
+        """Give a callback the attempt that another courier has taken from it by resending its answer."""
+        letter = status.letter
+        ordered = status.request.callback_gas if status.request else 0
+        if letter is None or letter.gas >= ordered or self._is_own(letter):
+            return
+        if not self._pays_for_gas(ordered, len(letter.encode())):
+            return
+        data = deliver_call(letter)
+        gas = deliver_gas_limit(replace(letter, gas=ordered))
+        # A callback that fails is up to its recipient, as after any first attempt.
+        with suppress(CallReverted, TooMuchState, TransactionReverted):
+            if await self._account.child_access.estimate_gas(self.address, PORTAL, data, 0) <= gas:
+                await self._account.child.send_call(PORTAL, data, gas=gas, timeout_seconds=INCLUSION_SECONDS)
+                _log.info("courier_step", id=f"0x{status.id.hex()}", step=str(status.action))
 
     async def _may_advance(self, request: Asked) -> bool:
         """Return False if a relay risks too much on a chain without the fork ``repairs``."""
