@@ -123,8 +123,10 @@ def insurer(project):
     return project.folder / "insurer"
 
 
-def test_the_insurer_and_the_mock_under_forge(project, insurer):
-    inside = replace(project, folder=insurer, path=f"{Path(sys.executable).parent}{os.pathsep}{project.path}")
+def test_the_insurer_and_the_mock_under_forge(project, insurer, tmp_path):
+    # A user has Noria, but not the Vyper beside it.
+    (tmp_path / "noria").symlink_to(Path(sys.executable).with_name("noria"))
+    inside = replace(project, folder=insurer, path=f"{tmp_path}{os.pathsep}{project.path}")
     solc = ("--offline", "--use", str(project.folder / "solc.cjs"))
     report = inside.run("forge", "test", "--ffi", *solc, NORIA_CACHE=str(cache_folder()))
     assert "15 tests passed, 0 failed" in report
