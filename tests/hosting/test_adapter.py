@@ -136,7 +136,8 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
         await visitor.json("/buffered")
         texts = ["started\nline\nline\n", "logged\nlogged\n", "unflushed", "saved", "pooled", "unflushed"]
         assert await visitor.json("/written") == texts
-        assert not visitor.log
+        emptied = {re.search(rb"opened '(.*)' with mode", line)[1] for line in visitor.log.splitlines()}
+        assert emptied == {b"cycle.txt", b"packed.gz"}
 
         failed = await visitor.ask("GET", "/fail")
         assert (failed.status, failed.body) == (500, b"500 Internal Server Error\n")

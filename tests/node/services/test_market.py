@@ -164,7 +164,18 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         assert first == second
         assert all(result.weight == result.fuel > 10**6 for result in clients[0].results.values())
 
-        # After a restart, the second node's miner still knows its unpaid earnings.
+        roots: list[bytes] = []
+        for client in clients:
+            async with asyncio.timeout(60):
+                answer = await client.collect(500, flush=True)
+                while not answer.offers:
+                    answer = await client.collect(500, flush=True)
+            (offer,) = answer.offers
+            roots.append(offer.root)
+            approval = Approval(offer.root, sign_approval(session, domain, job, client.k, offer))
+            await client.collect(0, approvals=[approval])
+
+        # After a restart, the second node's miner still knows its earnings.
         await nodes[1].stop()
         nodes[1] = await stack.enter_async_context(node_of(network, 1))
         service, name = nodes[1].market, nodes[1].transport.peer_id
@@ -178,16 +189,6 @@ async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> No
         price = sum(result.fuel for result in clients[0].results.values()) * PRICE
         assert int(welcome.earned) == price
 
-        roots: list[bytes] = []
-        for client in clients:
-            async with asyncio.timeout(60):
-                answer = await client.collect(500, flush=True)
-                while not answer.offers:
-                    answer = await client.collect(500, flush=True)
-            (offer,) = answer.offers
-            roots.append(offer.root)
-            approval = Approval(offer.root, sign_approval(session, domain, job, client.k, offer))
-            await client.collect(0, approvals=[approval])
         await sender.send_call(JOB_MARKET, close_call(job))
         async with asyncio.timeout(60):
             for assignment, root in zip(assignments, roots, strict=True):

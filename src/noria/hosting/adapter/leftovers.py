@@ -55,7 +55,6 @@ def end_start_up() -> None:
 
 def end_request() -> None:
     """Run the exit functions and close everything. Raise the error of a write that has failed."""
-    open_files.warn_of_emptied(instances(io.FileIO))
     atexit._run_exitfuncs()
     _sync(_shelves() + _shared_shelves)
     for each in sorted(_open_things() + _shared, key=_rank):

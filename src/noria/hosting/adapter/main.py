@@ -1,6 +1,7 @@
 """The start-up, and one request in its image."""
 
 import gc
+import io
 import json
 import os
 import sys
@@ -78,6 +79,7 @@ def serve() -> None:
         variables = memory.changes(everywhere=bool(restarts.changed_tables()))
         if isinstance(_answer, Asgi):
             _answer.shut_down()
+        open_files.warn_of_emptied(leftovers.instances(io.FileIO))
         leftovers.end_request()
         restarts.end_request(variables)
         os.write(1, output)
