@@ -138,6 +138,7 @@ async def test_a_write_is_kept_or_its_loss_is_reported(tmp_path: Path) -> None:
         assert await visitor.json("/written") == texts
         emptied = {re.search(rb"opened '(.*)' with mode", line)[1] for line in visitor.log.splitlines()}
         assert emptied == {b"cycle.txt", b"packed.gz"}
+        visitor.log.clear()
 
         failed = await visitor.ask("GET", "/fail")
         assert (failed.status, failed.body) == (500, b"500 Internal Server Error\n")
