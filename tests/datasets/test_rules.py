@@ -21,6 +21,13 @@ def test_rules_are_read_as_editors_save_them(tmp_path: Path, encoding: str) -> N
     assert read(tmp_path, text, encoding) == Rules("cardio", 5 * 10**18, 4096, True, None)
 
 
+def test_only_rules_under_which_nothing_looks_at_results_cause_a_warning(tmp_path: Path) -> None:
+    assert "has no rule smallest_group" in read(tmp_path, BASE).warning()
+    assert read(tmp_path, BASE + "review = true").warning() is None
+    rules = read(tmp_path, BASE + "smallest_group = 10")
+    assert (rules.smallest_group, rules.warning()) == (10, None)
+
+
 def test_the_enclave_table_is_a_rule(tmp_path: Path) -> None:
     rule = read(tmp_path, f'{BASE}[enclave]\nsimulated = true\nminers = ["0x{"11" * 20}"]').enclave
     assert rule is not None
@@ -34,6 +41,10 @@ def test_the_enclave_table_is_a_rule(tmp_path: Path) -> None:
         (BASE + 'review = "false"', "without quotes"),
         (BASE + "result_bytes = 65537", "from 1 to 65536"),
         (BASE + "result_bytes = true", "from 1 to 65536"),
+        (BASE + "smallest_group = 1", "from 2 to 10000"),
+        (BASE + "smallest_group = true", "from 2 to 10000"),
+        (BASE + 'smallest_group = "10"', "without quotes"),
+        (BASE + "[enclave]\nsimulated = true\nsmallest_group = 10", "must end the file"),
         (BASE + "enclave = true", "must be a table"),
         (BASE + "[enclave]", "miners or platforms"),
         (BASE + "[enclave]\nsimulated = true\nreview = true", "must end the file"),

@@ -109,6 +109,8 @@ def publish(
                 raise CommandError(f"{wanted.name} is closed for ever: publish the data under another name")
             if not known and entry.price != wanted.price:
                 warn(f"{wanted.name} keeps its price: `noria data price` changes it")
+            if unchecked := folder.rules.warning():
+                warn(unchecked)
             with writing(output):
                 write_listing(output, listing)
             note(f"{folder.path} holds a copy of the data and its key: keep it secret, and back it up")

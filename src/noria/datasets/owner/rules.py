@@ -1,4 +1,4 @@
-"""``rules.toml``: a data set's name and price, the length of its results, and where its scripts run."""
+"""``rules.toml``: a data set's name and price, which results may leave, and where its scripts run."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
+from typing import Final
 
 from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
@@ -15,16 +16,38 @@ from noria.market.enclaves.rule import FILE_BYTES_MAX, EnclaveRule
 from noria.primitives.amounts import parse_amount
 from noria.primitives.text import as_utf8
 
+SMALLEST_GROUP_MAX: Final = 10_000
+
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The keys of the file. `price` is the first price in wei; the chain holds the current one."""
+    """The keys of the file.
+
+    Attributes
+    ----------
+    price
+        The first price in wei. The chain holds the current one.
+    review
+        Whether every result waits for a person.
+    smallest_group
+        A result that may describe fewer records than this waits for a person. None checks no result.
+    """
 
     name: str
     price: int
     result_bytes: int = 4 << 10
     review: bool = False
     enclave: EnclaveRule | None = None
+    smallest_group: int | None = None
+
+    def warning(self) -> str | None:
+        """Return what the owner must be told if neither a person nor the check looks at results."""
+        if self.review or self.smallest_group:
+            return None
+        return (
+            f"{self.name} has no rule smallest_group, so a result about a single person leaves unchecked: "
+            f"set it with `noria data rules {self.name} --smallest-group 10`"
+        )
 
 
 def read_rules(path: Path) -> tuple[Rules, bytes]:
@@ -50,8 +73,11 @@ def read_rules(path: Path) -> tuple[Rules, bytes]:
 
 def _rules(settings: dict[str, object]) -> Rules:
     _check_keys(settings, Rules)
-    name, price, table = (settings.get(key) for key in ("name", "price", "enclave"))
-    result_bytes, review = settings.get("result_bytes", 4 << 10), settings.get("review", False)
+    name = settings.get("name")
+    price = settings.get("price")
+    result_bytes = settings.get("result_bytes", 4 << 10)
+    review = settings.get("review", False)
+    group = settings.get("smallest_group")
     if not isinstance(name, str) or not NAME.fullmatch(name):
         raise ValueError('name needs up to 40 small letters, digits, - and _: write name = "cardio"')
     if not isinstance(price, str):
@@ -60,8 +86,17 @@ def _rules(settings: dict[str, object]) -> Rules:
         raise ValueError(f"result_bytes must be a whole number from 1 to {RESULT_BYTES_MAX} without quotes")
     if not isinstance(review, bool):
         raise ValueError("review must be true or false without quotes")
+    if group is not None and (type(group) is not int or not 2 <= group <= SMALLEST_GROUP_MAX):
+        raise ValueError(
+            f"smallest_group must be a whole number from 2 to {SMALLEST_GROUP_MAX} without quotes: "
+            "write smallest_group = 10"
+        )
+    return Rules(name, parse_amount(price), result_bytes, review, _enclave(settings.get("enclave")), group)
+
+
+def _enclave(table: object) -> EnclaveRule | None:
     if table is None:
-        return Rules(name, parse_amount(price), result_bytes, review)
+        return None
     if not isinstance(table, dict):
         raise ValueError('enclave must be a table: write a line [enclave], and below it miners = ["0x…"]')
     _check_keys(table, EnclaveRule, " in [enclave], which must end the file")
@@ -70,7 +105,7 @@ def _rules(settings: dict[str, object]) -> Rules:
             "[enclave] must list the miners or platforms that you trust, and cannot have anybody = true: "
             "an unknown operator could open its machine and read the records"
         )
-    return Rules(name, parse_amount(price), result_bytes, review, EnclaveRule(**table))
+    return EnclaveRule(**table)
 
 
 def _check_keys(table: Mapping[str, object], kind: type, where: str = "") -> None:
