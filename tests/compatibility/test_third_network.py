@@ -147,6 +147,13 @@ async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(store
         assert len(database.approvals()) == 1
         [entry] = database.entries("answered")
         assert json.loads(database.stored(entry.outcome).result) == ANSWER
+        permit = database.admit(entry.asker, entry.script, entry.arguments)
+        assert (database.outcome(permit.key).review, database.decisions()) == ("released", [])
+        assert database.rules_in_force(folder.rules) == folder.rules
+        database.tighten(folder.rules, False, 10)
+        assert database.outcome(permit.key).review == "waiting"
+        assert [each.action for each in database.decisions()] == ["tightened"]
+    assert PrivateFolder.open(path).listing() == listing
 
     monkeypatch.setenv("XDG_DATA_HOME", str(stored / "home" / ".local" / "share"))
     researcher = await asyncio.to_thread(open_wallet, stored / "researcher", create=False)

@@ -84,6 +84,8 @@ class Hospital:
         if self.service is not None and self.service._job is not None:
             job = self.service._job[2]
             _ = job.exception() if job.done() and not job.cancelled() else job.cancel()
+        if self.service is not None:
+            self.service._checker.cancel()
         if self._own is not None:
             self._own.close()
         self.service = self._own = None

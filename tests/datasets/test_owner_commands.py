@@ -17,6 +17,7 @@ from noria.datasets.hub.views import Published, read_set
 from noria.datasets.listing import read_listing, write_listing
 from noria.datasets.owner import private_folder
 from noria.datasets.owner.database import ANYBODY, Approval, Entry, NotAllowed
+from noria.datasets.owner.decisions import system_user
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.datasets.running import Outcome
 from noria.datasets.scripts import script_hash
@@ -245,7 +246,9 @@ async def test_an_approval_shows_tries_and_stores_the_script(hospital: Hospital)
     assert "Approvals: none" in await hospital.ok("list")
     shown = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--yes")
     assert shown.startswith("   1 | def main(min_age):\n")
-    assert "returns 20\n" in shown
+    assert all(f"returns {2 + age}\n" in shown for age in (18, 40, 65))
+    assert "results leave unread and unchecked" in shown
+    await hospital.refuses("comma cuts", *approve, "--argument", "min_age=1,000", "--yes", code=2)
     assert "at most 3 answers of 4 KiB can leave through this script\neach also carries one yes" in shown
     again = await hospital.ok(*approve, "--argument", "min_age=18,40,65", "--runs", "2", "--yes")
     assert "at most 2 answers of 4 KiB can leave through this approval, besides" in again
@@ -311,6 +314,58 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
     text = (waiting + log + full + as_json).replace("\n", "")
     assert text.isascii()
     assert text.isprintable()
+
+
+async def test_rules_are_only_tightened_and_the_publication_stays(hospital: Hospital) -> None:
+    assert "has no rule smallest_group" in (await hospital.run(*PUBLISH)).stderr
+    shared = Path("cardio.dataset").read_bytes()
+    assert "fewer than 10" in await hospital.ok("rules", "cardio", "--smallest-group", "10")
+    await hospital.refuses("only tightened", "rules", "cardio", "--smallest-group", "5", code=2)
+    await hospital.ok("rules", "cardio", "--review")
+    (listed,) = json.loads(await hospital.ok("list", "--json"))["sets"]
+    assert (listed["review"], listed["smallest_group"]) == (True, 10)
+    Path("rules.toml").write_text(RULES + "review = true\nsmallest_group = 10")
+    for words in PUBLISH, ("publish", "--resume", "cardio", *PUBLISH[4:]):
+        done = await hospital.run(*words)
+        assert (done.returncode, "smallest_group" in done.stderr) == (0, False)
+    assert (Path("cardio.dataset").read_bytes(), await hospital.transactions()) == (shared, 1)
+
+
+async def test_the_log_keeps_each_decision_and_the_script(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    script = grant(hospital, ASKER.address)
+    await hospital.ok("rules", "cardio", "--smallest-group", "10")
+    with closing(hospital.folder.database()) as database:
+        permit = database.admit(ASKER.address, script, {"min_age": 40})
+        database.store(permit, Outcome('{"Köln":{"n":[1,2]}}'.encode(), "", 5), True)
+        number = database.outcome(permit.key).id
+        database.note_check(number, 10, ["a count of 1"], hospital.folder.rules)
+        database.save(
+            Entry(1, b"a", ASKER.address, NOR, 9, 0, script, permit.arguments, "review", "", number)
+        )
+    waiting = await hospital.ok("release", "cardio")
+    assert '\n           "Köln": {\n             "n": [1, 2]\n' in waiting
+    assert "risk   a count of 1" in waiting
+    await hospital.ok("release", "cardio", "1", "--withhold", "--by", "Zoë", "--reason", "too few")
+    await hospital.ok("release", "cardio", "1")
+    await hospital.ok("revoke", "cardio", "--all")
+    decisions = json.loads(await hospital.ok("log", "cardio", "--json"))["decisions"]
+    assert [each["action"] for each in decisions] == [
+        "approved",
+        "tightened",
+        "withheld",
+        "released",
+        "revoked",
+    ]
+    assert {each["user"] for each in decisions} == {system_user()}
+    assert decisions[0]["accounts"] == decisions[-1]["accounts"] == [ANN]
+    log = await hospital.ok("log", "cardio")
+    assert f"by Zoë ({system_user()}): withheld the result of request 1" in log
+    assert ("reason too few" in log, "a count of 1" in log) == (True, False)
+    assert await hospital.ok("script", "cardio", "risk.py") == SCRIPT
+    grant(hospital, ASKER.address, source=SCRIPT + "# a later version\n")
+    await hospital.refuses("several versions", "script", "cardio", "risk.py", code=2)
+    assert await hospital.ok("script", "cardio", script.hex()[:8]) == SCRIPT
 
 
 async def test_the_log_admits_an_answer_that_it_has_lost(hospital: Hospital) -> None:

@@ -37,14 +37,23 @@ def describe_choices(choices: Mapping[str, Iterable[object]]) -> str:
 
 def parse_arguments(texts: Iterable[str]) -> dict[str, Any]:
     """Read texts such as ``min_age=40``, or raise `DataError`."""
-    return {name: _value(text) for name, text in _named(texts).items()}
+    return {name: parse_value(text) for name, text in named_texts(texts).items()}
 
 
 def parse_choices(texts: Iterable[str]) -> dict[str, list[Any]]:
-    """Read texts such as ``min_age=18,40``. A comma in double quotes or in brackets does not separate."""
+    """Read texts such as ``min_age=18,40``, or raise `DataError`. A repeated value counts once."""
+    return {
+        name: list({canonical(value): value for value in map(parse_value, items)}.values())
+        for name, items in split_choices(texts).items()
+    }
+
+
+def split_choices(texts: Iterable[str]) -> dict[str, list[str]]:
+    """Return the typed values of each list. A comma in double quotes or in brackets does not separate."""
     choices = {}
-    for name, text in _named(texts).items():
-        items, depth = [""], 0
+    for name, text in named_texts(texts).items():
+        items = [""]
+        depth = 0
         for part in _PARTS.findall(text):
             depth += (part in ("[", "{")) - (part in ("]", "}"))
             if part == "," and not depth:
@@ -53,11 +62,12 @@ def parse_choices(texts: Iterable[str]) -> dict[str, list[Any]]:
                 items[-1] += part
         if depth or not all(item.strip() for item in items):
             raise DataError(f"{name} has an empty value or an unpaired bracket: write {name}=18,40,65")
-        choices[name] = list({canonical(value): value for value in map(_value, items)}.values())
+        choices[name] = items
     return choices
 
 
-def _named(texts: Iterable[str]) -> dict[str, str]:
+def named_texts(texts: Iterable[str]) -> dict[str, str]:
+    """Return what follows each ``name=``, or raise `DataError`."""
     named: dict[str, str] = {}
     for text in texts:
         name, equals, value = text.partition("=")
@@ -69,7 +79,8 @@ def _named(texts: Iterable[str]) -> dict[str, str]:
     return named
 
 
-def _value(text: str) -> Any:
+def parse_value(text: str) -> Any:
+    """Read one value, or raise `DataError`."""
     with suppress(ValueError, RecursionError):
         if not is_deep(text):
             canonical(value := json.loads(text))  # Python also reads NaN and 1e999, which stay text.

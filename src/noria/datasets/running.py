@@ -20,7 +20,7 @@ from noria.client.network_executor import Executor
 from noria.client.random_streams import RandomStreams
 from noria.client.wallet import Wallet
 from noria.datasets.errors import DataError
-from noria.datasets.scripts import BadScript
+from noria.datasets.scripts import BadScript, reads_clock
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import JobError
 from noria.primitives.hashes import blake3
@@ -28,6 +28,7 @@ from noria.primitives.json_limits import is_deep
 from noria.primitives.types import Hash32
 from noria.work import workers
 from noria.work.capture.scripts import ScriptError, read_script
+from noria.work.capture.source_warnings import Risk
 from noria.work.file_setup import with_file_setup
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder
 from noria.work.files.output import stdout_of
@@ -117,10 +118,12 @@ def run_script(
     result_bytes: int,
     fuel: int,
     enclaves: Enclaves | None = None,
+    draws_as: Mapping[str, Any] | None = None,
 ) -> Outcome:
     """Call ``main`` of an approvable script once, in this machine's sandbox or in `enclaves`.
 
-    Equal scripts and arguments draw equal random numbers from one folder, wherever they run.
+    Equal scripts and arguments draw equal random numbers from one folder, wherever they run. With
+    `draws_as`, the run gets the numbers of those arguments.
 
     Raises
     ------
@@ -129,7 +132,7 @@ def run_script(
     RunFailed
         If the script did not run to its end, for a reason other than its own.
     """
-    runtime, archive, notices = _prepare(script, arguments, source)
+    runtime, archive, notices = _prepare(script, arguments, source, draws_as)
     conclude = partial(_conclude, result_bytes, notices)
     if enclaves is not None:
         return _run_in_enclaves(runtime, archive, source, fuel, conclude, enclaves)
@@ -144,7 +147,10 @@ def run_script(
 
 
 def _prepare(
-    script: bytes, arguments: Mapping[str, Any], source: FolderSource
+    script: bytes,
+    arguments: Mapping[str, Any],
+    source: FolderSource,
+    draws_as: Mapping[str, Any] | None = None,
 ) -> tuple[str, bytes, list[str]]:
     """Return the runtime, the unit's input and the warnings about the source text."""
     with _WARNINGS, warnings.catch_warnings(record=True) as caught, tempfile.TemporaryDirectory() as empty:
@@ -156,8 +162,11 @@ def _prepare(
         except ScriptError as error:
             raise BadScript(str(error)) from None
         call = main.call((), dict(sorted(arguments.items())))
-    key = RandomStreams(int.from_bytes(source.folder.id)).key(main.part + call, 0)
-    return main.runtime, main.keyed(call, key), [str(each.message) for each in caught]
+        drawing = call if draws_as is None else main.call((), dict(sorted(draws_as.items())))
+        if reads_clock(script, arguments):
+            Risk.DATE.warn(path.name)
+    key = RandomStreams(int.from_bytes(source.folder.id)).key(main.part + drawing, 0)
+    return main.runtime, main.keyed(call, key), list(dict.fromkeys(str(each.message) for each in caught))
 
 
 def _run_in_enclaves(

@@ -7,20 +7,22 @@ import codecs
 import io
 import re
 import tokenize
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import regex
 
+from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.types import Hash32
+from noria.work.capture.source_clocks import reads_date_of_records
 
 SCRIPT_BYTES_MAX: Final = 1 << 20
 
-_HIDING: Final = regex.compile(
+HIDING: Final = regex.compile(
     r"(?![ \t\n])[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\p{bc=R}\p{bc=AL}\p{bc=AN}\u2800]|\p{M}{6}"
 )
 """Controls, invisible and stacked marks, and right-to-left letters, which reorder their neighbours."""
@@ -86,8 +88,13 @@ def check_arguments(script: bytes, names: Collection[str]) -> None:
         raise BadScript(f"main({', '.join(known)}) needs a value for {missing[0]!r}: add {missing[0]}=VALUE")
 
 
+def reads_clock(script: bytes, arguments: Mapping[str, Any]) -> bool:
+    """Return whether the date or time may reach the result of an approvable script with these values."""
+    return reads_date_of_records(parse_quietly(script), canonical([*arguments.values()]))
+
+
 def _check_text(text: str) -> None:
-    if found := _HIDING.search(text):
+    if found := HIDING.search(text):
         advice = f"remove it, or write {found[0][0]!a} in a string"
         what = f"the character U+{ord(found[0][0]):04X} can hide code from a reader: {advice}"
         raise _problem(what, text.count("\n", 0, found.start()) + 1)

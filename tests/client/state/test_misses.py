@@ -159,6 +159,8 @@ DATED = [
     "return time.time() - born.timestamp()",
     "return time.time() - START",
     "return now()",
+    "day = date.today(); return day.year - born.year - ((day.month, day.day) < (born.month, born.day))",
+    "import time as clock; return clock.localtime().tm_year",
     "return Row()",
     "return born.Timestamp('now')",
 ]

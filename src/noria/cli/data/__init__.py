@@ -26,9 +26,11 @@ COMMANDS: Final[dict[str, Lazy]] = {
         "data.access_log:release", "Show the results that await review, or release or withhold one.", "Owners"
     ),
     "log": Lazy(
-        "data.access_log:log", "Show who asked what, where it ran, what left, and what was paid.", "Owners"
+        "data.access_log:log", "Show who asked and who decided what, what left, and what was paid.", "Owners"
     ),
-    "list": Lazy("data.approvals:list_sets", "List your data sets and their approvals.", "Owners"),
+    "script": Lazy("data.approvals:show_script", "Show an approved script again.", "Owners"),
+    "rules": Lazy("data.rules:rules", "Show a data set's rules, or tighten them.", "Owners"),
+    "list": Lazy("data.approvals:list_sets", "List your data sets with their rules and approvals.", "Owners"),
     "price": Lazy("data.offer:price", "Show or change the price of an answer.", "Owners"),
     "close": Lazy("data.offer:close", "Stop new requests for ever.", "Owners"),
 }

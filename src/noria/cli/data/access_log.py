@@ -1,27 +1,34 @@
-"""``noria data log`` and ``release``: what has left a data set, and what waits to leave."""
+"""``noria data log`` and ``release``: what has left a data set, who decided so, and what waits to leave."""
 
 from __future__ import annotations
 
+import heapq
 import json
-import re
+from collections.abc import Iterable
 from contextlib import closing
 from typing import Annotated, Any
 
 import typer
 
-from noria.cli.data.owner_options import NameArgument, OwnerOptions, open_folder
-from noria.cli.shared.errors import BadArgument
+from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
+from noria.cli.shared.errors import BadArgument, bad_argument
+from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
-from noria.datasets.arguments import describe_arguments
-from noria.datasets.owner.database import Database, Entry
-from noria.primitives.addresses import checksum_address
+from noria.datasets.arguments import describe_arguments, describe_choices
+from noria.datasets.errors import DataError
+from noria.datasets.owner.access_log import (
+    decide,
+    decision_rows,
+    find_entry,
+    has_left,
+    request_rows,
+    waiting_entries,
+)
+from noria.datasets.readable import indented, visible
 from noria.primitives.amounts import exact_amount
-from noria.primitives.text import mask_unprintable
-from noria.primitives.times import format_iso_time
-from noria.primitives.types import Address
 
 app = typer.Typer()
 
@@ -33,24 +40,42 @@ def log(
     name: NameArgument,
     request: Annotated[int | None, typer.Argument(help="Show only the request with this number.")] = None,
     tracebacks: Annotated[
-        bool, typer.Option("--tracebacks", help="Add what scripts printed and raised. It can hold records.")
+        bool,
+        typer.Option(
+            "--tracebacks", help="Add what scripts printed and raised, and checks found. It can hold records."
+        ),
     ] = False,
     options: OwnerOptions,
     json_output: JsonOption = False,
 ) -> None:
-    """Show who asked what, where it ran, what left, and what was paid."""
-    with closing(open_folder(name, options).database()) as database:
-        entries = database.entries() if request is None else [_entry(database, request)]
-        _show(json_output, database, entries, "The service has seen no request.", tracebacks=tracebacks)
+    """Show who asked and who decided what, what left, and what was paid."""
+    folder = open_folder(name, options)
+    with closing(folder.database()) as database, bad_argument(DataError):
+        entry = None if request is None else find_entry(database, request)
+        entries = [entry] if entry else database.entries()
+        requests = request_rows(database, entries, folder.rules, results=False, tracebacks=tracebacks)
+        decisions = decision_rows(database, entry)
+    rows = heapq.merge(decisions, requests, key=lambda row: row["time"])
+    texts = [_decision(row) if "action" in row else _request(row) for row in rows]
+    if not requests:
+        texts.append("The service has seen no request.")
+    show(json_output, "\n\n".join(texts), requests=requests, decisions=decisions)
 
 
-@app.command(epilog=examples("noria data release cardio", "noria data release cardio 7"))
+@app.command(
+    epilog=examples(
+        "noria data release cardio",
+        "noria data release cardio 7",
+        'noria data release cardio 8 --withhold --reason "names one patient"',
+    )
+)
 @with_groups
 def release(
     *,
     name: NameArgument,
     request: Annotated[int | None, typer.Argument(help="The request whose result may leave.")] = None,
     withhold: Annotated[bool, typer.Option("--withhold", help="Keep the result, and refund.")] = False,
+    decision: DecisionOptions,
     options: OwnerOptions,
     json_output: JsonOption = False,
 ) -> None:
@@ -58,94 +83,74 @@ def release(
 
     The decision holds for every approved account that asks the same question.
     """
-    with closing(open_folder(name, options).database()) as database:
-        if request is not None:
-            entry = _entry(database, request)
-            if entry.outcome is None:
-                raise BadArgument(f"request {request} has no result: see `noria data log {name} {request}`")
-            database.review(entry.outcome, "withheld" if withhold else "released")
-            if withhold and any(each.sent for each in database.entries() if each.outcome == entry.outcome):
+    if request is None and (withhold or decision.reason):
+        raise BadArgument(f"name the request to decide on: `noria data release {name}` lists them")
+    folder = open_folder(name, options)
+    with closing(folder.database()) as database, bad_argument(DataError):
+        if request is None:
+            entries = waiting_entries(database)
+        else:
+            entries = [entry := find_entry(database, request)]
+            decide(database, entry, withhold=withhold, by=decision.author())
+            if withhold and has_left(database, entry):
                 warn("this result has already left, and nothing recalls it")
             note(f"`noria data serve {name}` carries out the decision")
-            entries = [entry]
-        elif withhold:
-            raise BadArgument(f"name the request to withhold: `noria data release {name}` lists them")
-        else:
-            entries = [
-                each
-                for each in database.entries("review")
-                if (stored := database.stored(each.outcome)) and stored.review == "waiting"
-            ]
-        _show(json_output, database, entries, "No result awaits review.", results=True)
+        rows = request_rows(database, entries, folder.rules, results=True, tracebacks=False)
+    show(json_output, "\n\n".join(map(_request, rows)) or "No result awaits review.", requests=rows)
 
 
-def _entry(database: Database, request: int) -> Entry:
-    if found := [each for each in database.entries() if each.request == request]:
-        return found[-1]
-    raise BadArgument(f"the log has no request {request}: see `noria data log`")
-
-
-def _show(
-    json_output: bool,
-    database: Database,
-    entries: list[Entry],
-    empty: str,
-    *,
-    results: bool = False,
-    tracebacks: bool = False,
-) -> None:
-    names, rows = database.script_names(), []
-    for entry in entries:
-        stored = database.stored(entry.outcome)
-        # Only ASCII shows a reviewer every character of a result.
-        result = stored and ("failed" if stored.result is None else _ascii(stored.result.decode()))
-        row: dict[str, Any] = {
-            "request": entry.request,
-            "time": format_iso_time(entry.time),
-            "account": checksum_address(Address(entry.asker)),
-            "state": entry.state,
-            "reason": entry.reason,
-            "script": entry.script,
-            "script_name": names.get(entry.script or b""),
-            "arguments": entry.arguments,
-            "enclaves": list(dict.fromkeys((*entry.enclaves, *(stored.enclaves if stored else ())))),
-            "fuel": stored and stored.fuel,
-            "left": (result or "an answer whose text this log has lost") if entry.sent else None,
-            "may_differ": bool(stored and stored.may_differ),
-            "price_wei": str(entry.price),
-            "paid_wei": str(entry.paid),
-            "miners_wei": str(stored.cost if stored and entry.enclaves else 0),
-            "transaction": entry.transaction or None,
-        }
-        if results:
-            row |= {"result": result, "review": stored and stored.review}
-        if tracebacks:
-            row["log"] = "\n".join(filter(None, (entry.log, stored.log if stored else "")))
-        rows.append(row)
-    show(json_output, "\n\n".join(map(_text, rows)) or empty, requests=rows)
-
-
-def _text(row: dict[str, Any]) -> str:
-    lines = [f"request {row['request']}, {row['time']}, from {row['account']}: {row['state']}"]
-    script = row["script"] and f"{row['script_name'] or 'an unknown script'} ({row['script'].hex()[:8]})"
+def _request(row: dict[str, Any]) -> str:
     place = "in your sandbox" if row["fuel"] is not None else None
     cost = int(row["miners_wei"])
+    result = row.get("result")
+    lines = [result] if result in (None, "failed") else indented(result.encode())
     facts = [
-        ("asked", script and f"{script} {describe_arguments(row['arguments'] or {})}"),
+        ("asked", row["script"] and f"{_script(row)} {describe_arguments(row['arguments'] or {})}"),
         ("reason", row["reason"]),
         ("ran", f"in the enclaves of {', '.join(row['enclaves'])}" if row["enclaves"] else place),
-        ("result", row.get("result")),
+        ("result", lines[0]),
+        *(("", line) for line in lines[1:]),
+        *(("risk", risk) for risk in row.get("risks", ())),
         ("flag", row["may_differ"] and "the sandbox warned of this result: `log --tracebacks` says why"),
-        ("review", row.get("review")),
-        ("left", row["left"] or "nothing"),
+        ("review", result and row["review"]),
+        ("left", _with_letters(row["left"] or "nothing")),
         ("paid", f"{exact_amount(int(row['paid_wei']))} to you, of {exact_amount(int(row['price_wei']))}"),
         ("cost", cost and f"{exact_amount(cost)} to miners"),
-        *(("log", line) for line in row.get("log", "").splitlines()),
+        *(("log", line.expandtabs()) for line in row.get("log", "").splitlines()),
     ]
-    return "\n".join(
-        lines + [mask_unprintable(f"  {key:7}{value}").rstrip() for key, value in facts if value]
+    return _text(f"request {row['request']}, {row['time']}, from {row['account']}: {row['state']}", facts)
+
+
+def _decision(row: dict[str, Any]) -> str:
+    who = f"{row['name']} ({row['user']})" if row["name"] else row["user"]
+    what = _script(row) if row["script"] else "the rules"
+    facts: list[tuple[str, object]] = [("for", ", ".join(row.get("accounts", ())))]
+    if row["action"] == "approved":
+        runs = "" if row["runs"] is None else f"; {count_of(row['runs'], 'run')}"
+        facts.append(("with", f"{describe_choices(row['choices'])}; {row['fuel']:,} fuel{runs}"))
+    elif row["action"] == "tightened":
+        facts.append(("now", row["review"] and "review = true"))
+        facts.append(("now", row["smallest_group"] and f"smallest_group = {row['smallest_group']}"))
+    elif row["action"] != "revoked":
+        facts.append(("asked", f"{what} {describe_arguments(row['arguments'])}"))
+        what = f"the result of request {row['request']}" if row["request"] else "a result"
+    return _text(
+        f"decision, {row['time']}, by {who}: {row['action']} {what}", [*facts, ("reason", row["reason"])]
     )
 
 
-def _ascii(text: str) -> str:
-    return re.sub(r"[^ -~]", lambda match: json.dumps(match[0])[1:-1], text)
+def _script(row: dict[str, Any]) -> str:
+    return f"{row['script_name'] or 'an unknown script'} ({row['script'].hex()[:8]})"
+
+
+def _with_letters(text: str) -> str:
+    """Undo the escapes of a result in ASCII. Other text stays."""
+    try:
+        return json.dumps(json.loads(text), ensure_ascii=False, separators=(",", ":"))
+    except ValueError:
+        return text
+
+
+def _text(title: str, facts: Iterable[tuple[str, object]]) -> str:
+    lines = [title, *(f"  {key:7}{value}" for key, value in facts if value)]
+    return "\n".join(visible(line).rstrip() for line in lines)

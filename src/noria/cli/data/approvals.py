@@ -1,17 +1,17 @@
-"""``noria data approve``, ``revoke`` and ``list``: who may run which script. None sends a transaction."""
+"""``noria data approve``, ``script``, ``revoke`` and ``list``: who may run what. None sends a transaction."""
 
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Iterable
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Any
 
 import typer
 
 from noria.cli.data.owner_options import (
+    DecisionOptions,
     NameArgument,
     OwnerOptions,
     YesOption,
@@ -27,17 +27,22 @@ from noria.cli.shared.output import confirm, note, show, warn
 from noria.cli.shared.quantities import parse_fuel
 from noria.datasets.arguments import describe_arguments, describe_choices, parse_choices
 from noria.datasets.errors import DataError
-from noria.datasets.owner.costs import covered_fuel
-from noria.datasets.owner.database import ANYBODY, Approval
+from noria.datasets.owner.approvals import find_script, matching_scripts
+from noria.datasets.owner.costs import fuel_limit
+from noria.datasets.owner.database import ANYBODY, Approval, account_names
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
-from noria.datasets.running import read_folder, run_script
+from noria.datasets.owner.rules import Rules
+from noria.datasets.readable import visible
+from noria.datasets.running import Outcome, read_folder
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
+from noria.datasets.trials.doubts import read_lists, seeding_warning
+from noria.datasets.trials.plan import COMBINATIONS_MAX, count_questions, plan_trials
+from noria.datasets.trials.readings import find_doubts
+from noria.datasets.trials.runs import Trials
 from noria.market.enclaves.rule import protection_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.text import mask_unprintable
-from noria.primitives.types import Address
 
-DEFAULT_FUEL: Final = 10**12
 AccountsOption = Annotated[
     list[str] | None, typer.Option("--for", help="An account, or `anybody`. Repeat it.", metavar="ADDRESS")
 ]
@@ -62,14 +67,17 @@ def approve(
         typer.Option(help="Fuel limit of a run.", show_default="1e12, or what the price covers"),
     ] = None,
     yes: YesOption = False,
+    decision: DecisionOptions,
     options: OwnerOptions,
 ) -> None:
     """Read a script, try it on the sample, and allow it.
 
-    A value is JSON if it can be, and otherwise text, so 40, 40.0 and "40" differ. The approval replaces
-    earlier ones of this script for these accounts.
+    A value is JSON if it can be, and otherwise text, so 40, 40.0 and "40" differ. Each listed value is tried,
+    and an ambiguous one is refused. The approval replaces earlier ones of this script for these accounts.
     """
-    folder, source, allowed = open_folder(name, options), read_approvable(script), _accounts(accounts)
+    folder = open_folder(name, options)
+    source = read_approvable(script)
+    allowed = _accounts(accounts)
     if not allowed or (ANYBODY in allowed and len(allowed) > 1):
         raise BadArgument("say who may run the script: either --for ADDRESS, or --for anybody")
     with bad_argument(DataError):
@@ -79,47 +87,93 @@ def approve(
     # Line numbers keep a script's text from passing for this command's.
     for number, line in enumerate(source.decode().splitlines(), 1):
         print(f"{number:4} | {line}")
-    _try_on_sample(folder, new)
-    size = folder.rules.result_bytes
-    length = count_of(size, "byte") if size % 1024 else f"{size >> 10} KiB"
-    questions = math.prod(map(len, choices.values()))
-    answers = min(questions, runs or questions)
+    _try_on_sample(folder, new, argument or [])
     with closing(folder.database()) as database:
-        is_known = new.script in database.script_names()
-        way = "approval, besides those of the script's earlier approvals" if is_known else "script"
-        print(_describe(new))
-        print(f"at most {count_of(answers, 'answer')} of {length} can leave through this {way}")
-        print("each also carries one yes or no: whether the sandbox warned of its result", flush=True)
+        _summarise(new, database.rules_in_force(folder.rules), new.script in database.script_names())
         confirm("Approve it?", yes)
-        database.approve(new)
+        database.approve(new, decision.author())
         print(_in_force("approved. In force", database.approvals()))
 
 
 async def _fuel_limit(folder: PrivateFolder, options: OwnerOptions, wanted: int | None) -> int:
     async with connected(options.node) as access:
         entry = await published(access, folder, options)
-        covered = await covered_fuel(access, folder.rules, entry.price)
-    if covered < (wanted or 1):
-        what = (
-            f"covers only {covered:,} fuel: lower --fuel, or"
-            if covered
-            else "does not cover an answer's gas:"
-        )
-        raise CommandError(f"the price {what} raise it with `noria data price`")
-    return wanted or min(covered, DEFAULT_FUEL)
+        return await fuel_limit(access, folder.rules, entry.price, wanted)
 
 
-def _try_on_sample(folder: PrivateFolder, new: Approval) -> None:
-    first = {name: values[0] for name, values in new.choices.items()}
-    note(f"trying main({describe_arguments(first)}) on the sample")
+def _try_on_sample(folder: PrivateFolder, new: Approval, texts: list[str]) -> None:
     sample = read_folder(folder.path / "sample")
-    outcome = run_script(new.source, first, sample, result_bytes=folder.rules.result_bytes, fuel=new.fuel)
-    for line in outcome.log.splitlines()[-20:]:
-        print(f" log | {mask_unprintable(line)}")
-    if outcome.result is None:
-        raise CommandError("the script fails on the sample, so it is not approved: see its log above")
-    result = mask_unprintable(outcome.result.decode())
-    print(f"on the sample it uses {outcome.fuel:,} fuel, and returns {result}")
+    trials = Trials(new.source, sample, result_bytes=folder.rules.result_bytes, fuel=new.fuel)
+    questions = plan_trials(new.choices)
+    outcomes = []
+    for number, question in enumerate(questions, 1):
+        note(f"trying main({describe_arguments(question)}) on the sample ({number} of {len(questions)})")
+        outcomes.append(trials.run(question))
+        _show_trial(question, outcomes[-1])
+    if len(questions) < (count := count_questions(new.choices)):
+        print(
+            f"each value was tried, but only {len(questions):,} of the {count:,} combinations: "
+            f"all are tried if there are at most {COMBINATIONS_MAX}"
+        )
+    doubts = find_doubts(trials, read_lists(texts), questions)
+    grave = [each.text for each in doubts if each.is_grave]
+    failures = sum(each.result is None for each in outcomes)
+    if failures == len(outcomes):
+        advice = "; ".join(["see its log above", *grave])
+        raise CommandError(f"the script fails on the sample, so it is not approved: {advice}")
+    if grave:
+        raise BadArgument(f"not approved: {'; '.join(grave)}")
+    if failures:
+        warn(
+            f"{failures} of the {len(outcomes)} trials failed, so you have not seen their results. "
+            "On the data they may succeed: leave them out, unless the script itself shows it"
+        )
+    notices = dict.fromkeys(text for each in outcomes for text in each.warnings)
+    for text in filter(None, (*notices, *(each.text for each in doubts), seeding_warning(new.source))):
+        warn(text)
+
+
+def _show_trial(question: dict[str, Any], outcome: Outcome) -> None:
+    warnings = {f"warning: {text}" for text in outcome.warnings}
+    for line in [line for line in outcome.log.splitlines() if line not in warnings][-20:]:
+        print(f" log | {visible(line.expandtabs())}")
+    ending = "fails" if outcome.result is None else f"returns {visible(outcome.result.decode())}"
+    call = f"main({describe_arguments(question)})"
+    print(f"on the sample {call} uses {outcome.fuel:,} fuel, and {ending}", flush=True)
+
+
+def _summarise(new: Approval, rules: Rules, is_known: bool) -> None:
+    size = rules.result_bytes
+    length = count_of(size, "byte") if size % 1024 else f"{size >> 10} KiB"
+    questions = count_questions(new.choices)
+    answers = min(questions, new.runs or questions)
+    way = "approval, besides those of the script's earlier approvals" if is_known else "script"
+    print(_describe(new))
+    print(f"at most {count_of(answers, 'answer')} of {length} can leave through this {way}")
+    print("each also carries one yes or no: whether the sandbox warned of its result")
+    print(rules.describe_review(), flush=True)
+    if unchecked := rules.warning():
+        warn(unchecked)
+
+
+@app.command(
+    "script", epilog=examples("noria data script cardio risk.py", "noria data script cardio 3f9a1c07")
+)
+@with_groups
+def show_script(
+    *,
+    name: NameArgument,
+    script: Annotated[str, typer.Argument(help="A script's name or hash.")],
+    options: OwnerOptions,
+) -> None:
+    """Show an approved script again.
+
+    It prints the copy that the service runs, also after a revocation.
+    """
+    with closing(open_folder(name, options).database()) as database, bad_argument(DataError):
+        found = find_script(database, script)
+        print(database.source(found).decode(), end="", flush=True)
+        note(_in_force(f"approvals of {found.hex()[:8]}", database.approvals(found)))
 
 
 @app.command(
@@ -136,6 +190,7 @@ def revoke(
     script: Annotated[str | None, typer.Argument(help="A script's file, name or hash.")] = None,
     accounts: AccountsOption = None,
     everything: Annotated[bool, typer.Option("--all", help="End every approval.")] = False,
+    decision: DecisionOptions,
     options: OwnerOptions,
 ) -> None:
     """End the approvals of an account, of a script, or all.
@@ -146,8 +201,9 @@ def revoke(
     if everything == (script is not None or bool(named)):
         raise BadArgument("say what to revoke: a script, --for ADDRESS or both, or else --all")
     with closing(open_folder(name, options).database()) as database:
-        scripts = [None] if script is None else _matching(script, database.script_names())
-        count = sum(database.revoke(account, each) for account in named or [None] for each in scripts)
+        scripts = [None] if script is None else matching_scripts(database, script)
+        by = decision.author()
+        count = sum(database.revoke(account, each, by) for account in named or [None] for each in scripts)
         left = database.approvals()
     print(_in_force(f"revoked {count_of(count, 'approval')}. Still in force", left))
     if {*named} - {ANYBODY} and any(ANYBODY in each.accounts for each in left):
@@ -156,23 +212,12 @@ def revoke(
         raise CommandError("no approval in force matches, so nothing has changed: check the script and --for")
 
 
-def _matching(text: str, names: dict[bytes, str]) -> list[bytes]:
-    """Return every version that was approved under this name, or with this content or hash."""
-    digits = text.lower().removeprefix("0x")
-    with suppress(DataError):
-        digits = script_hash(read_approvable(Path(text))).hex()
-    return [
-        script
-        for script, name in names.items()
-        if name == Path(text).name or (len(digits) >= 8 and script.hex().startswith(digits))
-    ]
-
-
 @app.command("list", epilog=examples("noria data list"))
 @with_groups
 def list_sets(*, options: OwnerOptions, json_output: JsonOption = False) -> None:
-    """List your data sets and their approvals."""
-    lines, sets = [], []
+    """List your data sets with their rules and approvals."""
+    lines = []
+    sets = []
     for path in find_folders(options.folder):
         try:
             folder = PrivateFolder.open(path)
@@ -181,17 +226,20 @@ def list_sets(*, options: OwnerOptions, json_output: JsonOption = False) -> None
             continue
         with closing(folder.database()) as database:
             approvals = database.approvals()
-        rules, owner = folder.rules, checksum_address(folder.owner)
+            rules = database.rules_in_force(folder.rules)
+        owner = checksum_address(folder.owner)
         place = f"{protection_of(rules.enclave)} enclaves" if rules.enclave else "your sandbox"
-        title = f"{path.name} of {owner}, in {path}\nScripts run in {place}{', with review' * rules.review}."
-        lines.append(_in_force(f"{title} Approvals", approvals))
+        terms = f"Scripts run in {place}, and return at most {count_of(rules.result_bytes, 'byte')}"
+        title = f"{path.name} of {owner}, in {path}\n{terms}; {rules.describe_review()}."
+        lines.append(_in_force(f"{title}\nApprovals", approvals))
         shown = [
             {key: getattr(each, key) for key in ("name", "script", "choices", "fuel", "runs", "used")}
-            | {"accounts": _names(each)}
+            | {"accounts": account_names(each.accounts)}
             for each in approvals
         ]
         about = {"name": path.name, "set": folder.set, "owner": owner, "folder": str(path), "runs_in": place}
-        sets.append(about | {"review": rules.review, "result_bytes": rules.result_bytes, "approvals": shown})
+        about |= {key: getattr(rules, key) for key in ("review", "smallest_group", "result_bytes")}
+        sets.append(about | {"approvals": shown})
     show(json_output, "\n\n".join(lines) or "You have no data set: see `noria data publish`.", sets=sets)
 
 
@@ -202,14 +250,10 @@ def _accounts(texts: list[str] | None) -> tuple[bytes, ...]:
     )
 
 
-def _names(approval: Approval) -> list[str]:
-    return [checksum_address(Address(each)) if each else "anybody" for each in approval.accounts]
-
-
 def _describe(each: Approval) -> str:
     runs = "" if each.runs is None else f"; {each.used} of {count_of(each.runs, 'run')} used"
     return (
-        f"{each.name} ({each.script.hex()[:8]}) for {', '.join(_names(each))}: "
+        f"{each.name} ({each.script.hex()[:8]}) for {', '.join(account_names(each.accounts))}: "
         f"{describe_choices(each.choices)}; {each.fuel:,} fuel{runs}"
     )
 

@@ -24,6 +24,7 @@ from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN
 from noria.datasets.hub.views import State, read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
+from noria.datasets.trials.doubts import doubts_before_asking
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.text import mask_unprintable
@@ -72,6 +73,8 @@ def ask(
     listing, code = read_listing(file), read_approvable(script)
     with bad_argument(DataError):
         check_arguments(code, arguments := parse_arguments(values or ()))
+    for doubt in doubts_before_asking(code, values or ()):
+        warn(doubt)
     price_max = listing.price if max_price is None else amount_option(max_price, "--max-price")
     title, key = f"{listing.name} {script.name} {describe_arguments(arguments)}".strip(), keys.key()
 

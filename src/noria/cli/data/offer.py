@@ -109,7 +109,7 @@ def publish(
                 raise CommandError(f"{wanted.name} is closed for ever: publish the data under another name")
             if not known and entry.price != wanted.price:
                 warn(f"{wanted.name} keeps its price: `noria data price` changes it")
-            if unchecked := folder.rules.warning():
+            if unchecked := folder.rules_in_force().warning():
                 warn(unchecked)
             with writing(output):
                 write_listing(output, listing)

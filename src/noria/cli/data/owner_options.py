@@ -16,6 +16,7 @@ from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import note
 from noria.client.providers.local_network import NoNode
 from noria.datasets.hub.views import Published, read_set
+from noria.datasets.owner.decisions import Author
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
@@ -33,6 +34,20 @@ class OwnerOptions:
         typer.Option(help="Folder that holds the private folders.", show_default="in Noria's data folder"),
     ] = None
     node: NodeOption = None
+
+
+@dataclass(frozen=True, slots=True)
+class DecisionOptions:
+    """What the log keeps of a decision, besides its time and the operating system's user."""
+
+    by: Annotated[str, typer.Option(help="Your name, for the log.", metavar="NAME", show_default=False)] = ""
+    reason: Annotated[
+        str, typer.Option(help="Why, for the log. It never leaves.", metavar="TEXT", show_default=False)
+    ] = ""
+
+    def author(self) -> Author:
+        """Return who decides."""
+        return Author(self.by, self.reason)
 
 
 def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:

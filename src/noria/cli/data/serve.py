@@ -19,8 +19,9 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note
+from noria.cli.shared.output import note, warn
 from noria.client.wallet import Wallet
+from noria.datasets.owner.approvals import mixed_list_warnings
 from noria.datasets.owner.database import Permit
 from noria.datasets.owner.service import Service
 from noria.datasets.running import Enclaves, NoEnclaveYet, Outcome, run_script
@@ -74,4 +75,6 @@ def serve(
 
     with lock, closing(folder.database()) as database, suppress(asyncio.CancelledError):
         source = folder.source()
+        for text in mixed_list_warnings(database.approvals()):
+            warn(text)
         asyncio.run(work())

@@ -14,15 +14,17 @@ from noria.cli.run.display import show_log
 from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.cli.shared.output import note
+from noria.cli.shared.output import note, warn
 from noria.cli.shared.quantities import parse_fuel
 from noria.client.providers.local_network import NoNode
 from noria.datasets.arguments import parse_arguments
 from noria.datasets.errors import NoDataMarket
 from noria.datasets.hub.views import read_set
 from noria.datasets.listing import Listing, read_listing
-from noria.datasets.running import read_folder, run_script
+from noria.datasets.running import read_folder
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
+from noria.datasets.trials.doubts import doubts_after_trying
+from noria.datasets.trials.runs import Trials
 from noria.primitives.text import printable_json
 from noria.primitives.types import FUEL_MAX
 
@@ -51,9 +53,11 @@ def try_script(
         note(f"no node of its chain answers, so {dataset} is unchecked; `noria data ask` checks it")
     with tempfile.TemporaryDirectory() as folder:
         listing.write_sample(Path(folder))
-        files = read_folder(Path(folder))
-        outcome = run_script(source, named, files, result_bytes=listing.result_bytes, fuel=limit)
-    show_log(outcome.log.encode())
+        trials = Trials(source, read_folder(Path(folder)), result_bytes=listing.result_bytes, fuel=limit)
+        outcome = trials.run(named)
+        show_log(outcome.log.encode())
+        for doubt in doubts_after_trying(trials, arguments or ()):
+            warn(doubt)
     if outcome.result is None:
         raise CommandError(
             f"{script} failed on the sample ({', '.join(sorted(listing.sample)[:3])}). On the data, you "

@@ -6,6 +6,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.views import read_floor_price
+from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import answer_gas
 from noria.datasets.hub.views import read_fee
 from noria.datasets.owner.rules import Rules
@@ -14,6 +15,7 @@ from noria.primitives.types import FUEL_MAX
 
 JOB_GAS: Final = 600_000
 """A job takes up to 265,000 to open and close, and 54,000 for each raise of a cap. Long runs needed two."""
+DEFAULT_FUEL: Final = 10**12
 
 
 async def covered_fuel(access: ChainAccess, rules: Rules, price: int) -> int:
@@ -24,3 +26,15 @@ async def covered_fuel(access: ChainAccess, rules: Rules, price: int) -> int:
     if spare < 0 or rules.enclave is None:
         return 0 if spare < 0 else FUEL_MAX
     return min(FUEL_MAX, spare // max(1, PRICE_FACTOR * await read_floor_price(access)))
+
+
+async def fuel_limit(access: ChainAccess, rules: Rules, price: int, wanted: int | None) -> int:
+    """Return the fuel limit of a new approval, or raise `DataError` if the price does not cover it."""
+    covered = await covered_fuel(access, rules, price)
+    if not covered:
+        raise DataError("the price does not cover an answer's gas: raise it with `noria data price`")
+    if wanted and wanted > covered:
+        raise DataError(
+            f"the price covers only {covered:,} fuel: lower --fuel, or raise it with `noria data price`"
+        )
+    return wanted or min(covered, DEFAULT_FUEL)

@@ -1,4 +1,4 @@
-"""A data set's approvals, stored outcomes and access log: one SQLite file for the commands and the service.
+"""A data set's approvals, outcomes, decisions and access log: one SQLite file for commands and service.
 
 It holds tracebacks, so it is as secret as the data.
 """
@@ -7,16 +7,21 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from noria.datasets.arguments import canonical, describe_choices
 from noria.datasets.errors import DataError
+from noria.datasets.owner.decisions import Action, Author, Decision
+from noria.datasets.owner.rules import SMALLEST_GROUP_MAX, Rules
 from noria.datasets.running import Outcome
+from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.databases import create_private, open_database, transaction
 from noria.primitives.hashes import blake3
+from noria.primitives.text import mask_unprintable
 from noria.primitives.types import Address
 
 ANYBODY: Final = b""
@@ -24,7 +29,8 @@ ATTEMPTS_MAX: Final = 3
 """Machine failures after which a question is refused until its script is approved again."""
 Review: TypeAlias = Literal["waiting", "released", "withheld"]
 
-# Amounts are text, because they exceed SQLite's integers.
+# Amounts are text, because they exceed SQLite's integers. A later release only adds tables, so an older
+# service can go on running. Such a service knows no tightened rules, so the trigger holds all its results.
 _SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS approvals (id INTEGER PRIMARY KEY, script BLOB, name, source, choices, fuel, runs);
 CREATE TABLE IF NOT EXISTS grants (approval INTEGER, account BLOB, ended INTEGER DEFAULT 0);
@@ -36,6 +42,11 @@ CREATE TABLE IF NOT EXISTS entries (request TEXT, question BLOB, asker BLOB, pri
     script BLOB, arguments, state, reason, outcome, enclaves, reply BLOB, "transaction" BLOB, paid TEXT, sent,
     raw BLOB, taken, log, PRIMARY KEY (request, question));
 CREATE INDEX IF NOT EXISTS entries_by_state ON entries (state);
+CREATE TABLE IF NOT EXISTS checks (outcome INTEGER PRIMARY KEY, checked, risks);
+CREATE TABLE IF NOT EXISTS decisions (time, action, user, name, reason, script BLOB, outcome, details);
+CREATE TABLE IF NOT EXISTS tightenings (review, smallest_group);
+CREATE TRIGGER IF NOT EXISTS hold AFTER INSERT ON outcomes WHEN EXISTS (SELECT 1 FROM tightenings)
+    BEGIN UPDATE outcomes SET review = 'waiting' WHERE id = NEW.id; END;
 """
 
 
@@ -71,7 +82,17 @@ class Permit:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """The outcome of a question. `result` is None if the script failed, and `log` is what it printed."""
+    """The outcome of a question.
+
+    Attributes
+    ----------
+    result, log
+        The result, or None if the script failed, and what the script printed.
+    review
+        Only a released outcome may leave. A person or the rules release it.
+    checked, risks
+        The smallest group for which it was checked, or 0, and what the check found.
+    """
 
     id: int
     script: bytes
@@ -83,6 +104,8 @@ class Stored:
     cost: int
     review: Review
     may_differ: bool
+    checked: int
+    risks: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,11 +160,11 @@ class Database:
         """Close the file."""
         self.connection.close()
 
-    def approve(self, new: Approval) -> None:
+    def approve(self, new: Approval, by: Author | None = None) -> None:
         """Replace the approvals of this script for these accounts, and let its failed questions run again."""
         with transaction(self.connection):
             for account in new.accounts:
-                self.revoke(account, new.script)
+                self._end_grants(account, new.script)
             number = self._execute(
                 "INSERT INTO approvals VALUES (NULL, ?, ?, ?, ?, ?, ?)",
                 (new.script, new.name, new.source, json.dumps(new.choices), new.fuel, new.runs),
@@ -149,9 +172,18 @@ class Database:
             for account in new.accounts:
                 self._execute("INSERT INTO grants VALUES (?, ?, 0)", (number, account))
             self._execute("DELETE FROM failures WHERE substr(key, 1, 32) = ?", (new.script,))
+            terms = {"choices": new.choices, "fuel": new.fuel, "runs": new.runs}
+            self._record("approved", by, {"accounts": account_names(new.accounts), **terms}, new.script)
 
-    def revoke(self, account: bytes | None, script: bytes | None) -> int:
+    def revoke(self, account: bytes | None, script: bytes | None, by: Author | None = None) -> int:
         """End the matching grants and return their number. None matches all."""
+        with transaction(self.connection):
+            for each in reversed(self.approvals(script)):
+                if ended := [one for one in each.accounts if account in (None, one)]:
+                    self._record("revoked", by, {"accounts": account_names(ended)}, each.script)
+            return self._end_grants(account, script)
+
+    def _end_grants(self, account: bytes | None, script: bytes | None) -> int:
         return self._execute(
             "UPDATE grants SET ended = 1 WHERE NOT ended AND account = ifnull(?, account) "
             "AND approval IN (SELECT id FROM approvals WHERE script = ifnull(?, script))",
@@ -171,6 +203,10 @@ class Database:
     def script_names(self) -> dict[bytes, str]:
         """Return the file name of each script that was ever approved, by its hash."""
         return dict(map(tuple, self._execute("SELECT script, name FROM approvals ORDER BY id")))
+
+    def source(self, script: bytes) -> bytes:
+        """Return the text of a script that was ever approved."""
+        return bytes(self._first("SELECT source FROM approvals WHERE script = ?", script))
 
     def names(self, account: bytes) -> bool:
         """Return whether an approval names this account, or did before a revocation."""
@@ -222,7 +258,7 @@ class Database:
         return int(self._first("SELECT count FROM failures WHERE key = ?", key) or 0)
 
     def store(self, permit: Permit, ran: Outcome, review: bool) -> None:
-        """Store a question's outcome unless it has one."""
+        """Store a question's outcome unless it has one. With `review` it waits for a person or a check."""
         question = permit.key, permit.script_hash, json.dumps(permit.arguments)
         run = ran.result, ran.log.encode(errors="replace").decode(), ran.fuel, json.dumps(ran.enclaves)
         state, may_differ = "waiting" if review else "released", bool(ran.result and ran.warnings)
@@ -237,12 +273,92 @@ class Database:
 
     def stored(self, number: int | None) -> Stored | None:
         """Return an outcome by its id."""
-        row = self._execute("SELECT * FROM outcomes WHERE id = ?", (number,)).fetchone()
+        row = self._execute(
+            "SELECT outcomes.*, ifnull(checked, 0) AS checked, ifnull(risks, '[]') AS risks "
+            "FROM outcomes LEFT JOIN checks ON outcome = id WHERE id = ?",
+            (number,),
+        ).fetchone()
         return None if row is None else _build(Stored, row)
 
-    def review(self, number: int, decision: Review) -> None:
-        """Release or withhold an outcome."""
-        self._execute("UPDATE outcomes SET review = ? WHERE id = ?", (decision, number))
+    def review(
+        self,
+        number: int,
+        decision: Literal["released", "withheld"],
+        by: Author | None = None,
+        request: int | None = None,
+    ) -> None:
+        """Release or withhold an outcome, which a person has read under this request's number."""
+        with transaction(self.connection):
+            if stored := self.stored(number):
+                self._execute("UPDATE outcomes SET review = ? WHERE id = ?", (decision, number))
+                details = {"request": request, "arguments": stored.arguments}
+                self._record(decision, by, details, stored.script, number)
+
+    def note_check(self, number: int, group: int, risks: Sequence[str], published: Rules) -> None:
+        """Store what a check has found in an outcome, and release it if the present rules ask no more."""
+        with transaction(self.connection):
+            stored = self.stored(number)
+            risks = risks or (stored.risks if stored else ())  # Only a person clears an earlier finding.
+            self._execute(
+                "INSERT OR REPLACE INTO checks VALUES (?, ?, ?)", (number, group, json.dumps(risks))
+            )
+            rules = self.rules_in_force(published)
+            if not risks and not rules.review and rules.smallest_group == group:
+                self._execute(
+                    "UPDATE outcomes SET review = 'released' WHERE id = ? AND review = 'waiting'", (number,)
+                )
+
+    def rules_in_force(self, published: Rules) -> Rules:
+        """Return the rules of the publication, as the owner has tightened them."""
+        review, group = self._execute("SELECT max(review), max(smallest_group) FROM tightenings").fetchone()
+        return published.tightened(bool(review), group)
+
+    def tighten(
+        self, published: Rules, review: bool, smallest_group: int | None, by: Author | None = None
+    ) -> Rules:
+        """Make the rules stricter, also for stored outcomes that no person has released, and return them.
+
+        False and None keep a rule. Raises `DataError` if the group would become smaller.
+        """
+        with transaction(self.connection):
+            old = self.rules_in_force(published)
+            least = old.smallest_group or 2
+            if smallest_group is not None and not least <= smallest_group <= SMALLEST_GROUP_MAX:
+                raise DataError(
+                    f"smallest_group cannot be {smallest_group}, because rules are only tightened: "
+                    f"choose {least} to {SMALLEST_GROUP_MAX}, or publish under a new name"
+                )
+            new = old.tightened(review, smallest_group)
+            if new == old:
+                return old
+            self._execute("INSERT INTO tightenings VALUES (?, ?)", (new.review, new.smallest_group))
+            self._record("tightened", by, {"review": new.review, "smallest_group": new.smallest_group})
+            # Under review only people have released, also before the log kept their decisions.
+            if not old.review:
+                self._execute(
+                    "UPDATE outcomes SET review = 'waiting' WHERE review = 'released' "
+                    "AND id NOT IN (SELECT outcome FROM decisions WHERE action = 'released')"
+                )
+            return new
+
+    def decisions(self) -> list[Decision]:
+        """Return all decisions, the oldest first."""
+        return [_build(Decision, row) for row in self._execute("SELECT * FROM decisions ORDER BY rowid")]
+
+    def _record(
+        self,
+        action: Action,
+        by: Author | None,
+        details: Mapping[str, object],
+        script: bytes | None = None,
+        outcome: int | None = None,
+    ) -> None:
+        author = by or Author()
+        words = map(mask_unprintable, (author.user, author.name, author.reason))
+        self._execute(
+            "INSERT INTO decisions VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+            (int(time.time()), action, *words, script, outcome, json.dumps(details)),
+        )
 
     def save(self, entry: Entry) -> None:
         """Add a request to the log, or update it."""
@@ -290,16 +406,21 @@ class Database:
         return None if row is None else row[0]
 
 
+def account_names(accounts: Iterable[bytes]) -> list[str]:
+    """Return accounts as people type them."""
+    return ["anybody" if each == ANYBODY else checksum_address(Address(each)) for each in accounts]
+
+
 _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     **dict.fromkeys(("request", "price", "paid", "cost"), int),
-    **dict.fromkeys(("arguments", "choices"), json.loads),
-    "enclaves": lambda text: tuple(json.loads(text)),
+    **dict.fromkeys(("arguments", "choices", "details"), json.loads),
+    **dict.fromkeys(("enclaves", "risks"), lambda text: tuple(json.loads(text))),
     "accounts": lambda text: tuple(map(bytes.fromhex, text.split(","))),
     **dict.fromkeys(("sent", "taken", "may_differ"), bool),
 }
 
 
-T = TypeVar("T", Approval, Stored, Entry)
+T = TypeVar("T", Approval, Stored, Entry, Decision)
 
 
 def _build(kind: type[T], row: sqlite3.Row) -> T:

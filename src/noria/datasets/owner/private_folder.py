@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import sqlite3
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -31,7 +32,10 @@ _SECRETS, _RULES = "secrets.json", "rules.toml"
 
 @dataclass(frozen=True, slots=True)
 class PrivateFolder:
-    """A complete folder, whose data set may not be on chain yet. `chain` is a genesis root."""
+    """A complete folder, whose data set may not be on chain yet.
+
+    `chain` is a genesis root. `rules` are those of the publication, which the owner may have tightened.
+    """
 
     path: Path
     rules: Rules
@@ -74,6 +78,11 @@ class PrivateFolder:
             return Database(path := self.path / "owner.sqlite")
         except sqlite3.Error as error:
             raise DataError(f"{path} cannot be opened ({error}): check its disk, or restore it") from None
+
+    def rules_in_force(self) -> Rules:
+        """Return the rules as the owner has tightened them, or raise `DataError`."""
+        with closing(self.database()) as database:
+            return database.rules_in_force(self.rules)
 
     def check_chain(self, chain: bytes, node: str | None) -> None:
         """Raise `DataError` unless the data set belongs to this chain, and its rules are safe there."""
@@ -150,11 +159,12 @@ def create_folder(
                 return PrivateFolder.open(path)
         finally:
             shutil.rmtree(partial, ignore_errors=True)
+    has_rules = replace(rules, price=old.rules.price) in (old.rules, old.rules_in_force())
     for what, is_equal in {
         "owner or chain": (old.owner, old.chain) == (owner, chain),
         "data": old.data_hash == digest,
         "sample": old.listing().sample == sample,
-        "rules": replace(old.rules, price=rules.price) == rules,
+        "rules (`noria data rules` tightens them)": has_rules,
     }.items():
         if not is_equal:
             raise DataError(

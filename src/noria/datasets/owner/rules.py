@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +39,21 @@ class Rules:
     review: bool = False
     enclave: EnclaveRule | None = None
     smallest_group: int | None = None
+
+    def tightened(self, review: bool, smallest_group: int | None) -> Rules:
+        """Return the stricter of these rules and the given ones."""
+        group = max(self.smallest_group or 0, smallest_group or 0)
+        return replace(self, review=self.review or review, smallest_group=group or None)
+
+    def describe_review(self) -> str:
+        """Say whether results leave unread."""
+        if self.review and self.smallest_group:
+            return f"no result leaves until you release it; groups under {self.smallest_group} are marked"
+        if self.review:
+            return "no result leaves until you release it"
+        if self.smallest_group:
+            return f"results leave unread, unless the check finds a group of fewer than {self.smallest_group}"
+        return "results leave unread and unchecked"
 
     def warning(self) -> str | None:
         """Return what the owner must be told if neither a person nor the check looks at results."""

@@ -38,6 +38,7 @@ from noria.datasets.hub.views import (
     read_request,
     read_set,
 )
+from noria.datasets.owner.checking import Checker
 from noria.datasets.owner.database import ATTEMPTS_MAX, Database, Entry, NotAllowed, Permit, Stored
 from noria.datasets.owner.posting import sign_post
 from noria.datasets.owner.private_folder import PrivateFolder
@@ -72,7 +73,7 @@ class Service:
     run
         Runs a script under the owner's rules. Any exception but `NoEnclaveYet` is a machine failure.
     say
-        Gets each change of state. These lines are public: they hold no argument, result or traceback.
+        Gets each change of state. These public lines hold no argument, result, finding or traceback.
     clock
         Unix time. The head's time alone would stand still on a stalled chain.
     """
@@ -90,6 +91,7 @@ class Service:
         self._folder, self._database, self._access, self._key = folder, database, access, key
         self._run, self._say, self._clock = run, say, clock
         self._job: tuple[Entry, Permit, asyncio.Future[Outcome]] | None = None
+        self._checker = Checker(folder, database)
         self._last = database.last_entry()
         self._pauses: dict[bytes, tuple[float, bool]] = {}
         """For a question whose run has failed: when to try again, and whether an enclave was missing."""
@@ -111,16 +113,17 @@ class Service:
                     await self.step()
                     if once and not self._is_busy and self._count >= min(known, await self._asked()):
                         return
-                    if self._job is not None and not self._has_more:
-                        await asyncio.wait([self._job[2]], timeout=POLL_SECONDS)
+                    if self._tasks and not self._has_more:
+                        await asyncio.wait(self._tasks, timeout=POLL_SECONDS, return_when="FIRST_COMPLETED")
                     elif not self._has_more:
                         await self._access.wait_head(self._head_number, POLL_SECONDS)
                 except ChainAccessError as error:
                     self._tell(0, f"waiting for the node: {error}")
                     await asyncio.sleep(POLL_SECONDS)
-                if once and self._job is None and time.monotonic() > self._changed + ONCE_SECONDS:
+                if once and not self._tasks and time.monotonic() > self._changed + ONCE_SECONDS:
                     raise DataError("requests still wait for the chain: check the node, and serve again")
         except asyncio.CancelledError:
+            self._checker.cancel()
             self._collect()
             if self._job is not None:
                 self._job[2].cancel()
@@ -131,6 +134,7 @@ class Service:
     async def step(self) -> None:
         """Log the new final requests, and take each unfinished one as far as it can go."""
         self._collect()
+        self._checker.collect()
         head, final = await self._access.head(), await self._access.finalised_number()
         self._head_number, self._head_time = head.number, head.timestamp
         await self._read_new()
@@ -141,7 +145,12 @@ class Service:
                 await self._advance(entry, final)
             except ChainAccessError as error:
                 self._waits(entry, f"the chain: {error}")
-        self._is_busy |= self._job is not None or self._has_room
+        self._is_busy |= bool(self._tasks) or self._has_room
+
+    @property
+    def _tasks(self) -> list[asyncio.Future[Any]]:
+        """The script and the check that are running."""
+        return [each for each in (self._job and self._job[2], self._checker.task) if each]
 
     @property
     def _now(self) -> float:
@@ -262,14 +271,33 @@ class Service:
             self._is_busy = True
         elif is_answer and not entry.transaction and self._now > entry.deadline - LAST_HOUR:
             self._waits(entry, "a block; its answer cannot be repeated in the last hour", is_busy=False)
-        elif is_answer and not (entry.taken or entry.transaction or self._is_allowed(entry)):
-            self._waits(entry, "its expiry; you have withdrawn its answer", is_busy=False)
-        else:
+        elif not is_answer or entry.taken or entry.transaction or self._may_leave(entry):
             state = "answering" if is_answer else "refusing"
             reason = reply.text.decode() if reply and not is_answer else entry.reason
             entry = self._save(entry, state=state, reason=reason, reply=sealed, sent=is_answer, raw=raw)
             await self._access.send(raw)
             self._waits(self._save(entry, taken=True), "a block")
+
+    def _may_leave(self, entry: Entry) -> bool:
+        """Return whether the present rules allow an answer that is sealed, but that no node has taken."""
+        try:
+            permit, stored = self._admit(entry)
+        except NotAllowed:
+            self._waits(entry, "its expiry; you have withdrawn its answer", is_busy=False)
+            return False
+        stored = self._database.stored(entry.outcome) or stored
+        if stored is not None and stored.review == "waiting":
+            self._hold(entry, stored, permit)
+            return False
+        return True
+
+    def _hold(self, entry: Entry, stored: Stored, permit: Permit) -> None:
+        """Let a result wait for its check, or else for a person."""
+        if self._checker.is_pending(stored, permit.script):
+            self._waits(self._save(entry, outcome=stored.id), "the check of its result")
+            return
+        entry = self._save(entry, outcome=stored.id, state=entry.state if entry.sent else "review")
+        self._waits(entry, "your review: see `noria data release`", is_busy=False)
 
     def _is_allowed(self, entry: Entry) -> bool:
         with suppress(NotAllowed):
@@ -305,10 +333,10 @@ class Service:
         if stored is None:
             self._start(entry, permit)
             return None
-        entry = self._save(entry, outcome=stored.id, state="review" if stored.review == "waiting" else "seen")
         if stored.review == "waiting":
-            self._waits(entry, "your review: see `noria data release`", is_busy=False)
+            self._hold(entry, stored, permit)
             return None
+        self._save(entry, outcome=stored.id, state="seen")
         return Reply("failed") if stored.result is None else Reply("answer", stored.result, stored.may_differ)
 
     def _start(self, entry: Entry, permit: Permit) -> None:
@@ -337,7 +365,8 @@ class Service:
             return
         ran, state = job.result(), "seen" if entry.state == "running" else entry.state
         with transaction(self._database.connection):
-            self._database.store(permit, ran, self._folder.rules.review)
+            rules = self._database.rules_in_force(self._folder.rules)
+            self._database.store(permit, ran, rules.review or rules.smallest_group is not None)
             stored = self._database.outcome(permit.key)  # The log shows the run also after a revocation.
             enclaves = (*entry.enclaves, *ran.enclaves)
             self._save(entry, state=state, outcome=stored and stored.id, enclaves=enclaves)

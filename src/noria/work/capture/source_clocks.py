@@ -7,6 +7,7 @@ line in the log, so such uses do not count.
 from __future__ import annotations
 
 import ast
+import re
 import time
 from collections.abc import Collection, Iterator
 from typing import Final
@@ -17,7 +18,7 @@ CALENDARS: Final = frozenset({"localtime", "gmtime", "ctime", "asctime"})
 """The functions of `time` that read the clock if they get no argument."""
 PARSERS: Final = frozenset({"Timestamp", "to_datetime", "datetime64", "Period", "date_range"})
 """The functions that take the text "now" or "today"."""
-SECONDS: Final = frozenset({"time", "time_ns"})
+SECONDS: Final = frozenset({"time", "time_ns", "clock_gettime", "clock_gettime_ns"})
 CONVERTERS: Final = CALENDARS | PARSERS | {"fromtimestamp", "utcfromtimestamp"}
 ZONED: Final = frozenset({"fromtimestamp", "astimezone", "timestamp", "localtime", "mktime", "ctime"})
 ZONE_NAMES: Final = frozenset({"tz", "tzinfo", "utc", "UTC", "timezone", "ZoneInfo", "Timestamp"})
@@ -26,6 +27,15 @@ NAMES: Final = PRESENT | CALENDARS | PARSERS | SECONDS | ZONED | {"strftime", "t
 LOGGERS: Final = frozenset({"print", "debug", "info", "warning", "error", "exception", "critical", "warn"})
 EPOCH_SECONDS_MIN: Final = 10**9
 """A larger number beside `time.time()` is a moment, and not a duration."""
+DURATIONS: Final = frozenset({"timedelta", "Timedelta", "timedelta64", "relativedelta", "DateOffset"})
+TEXT_READERS: Final = re.compile(
+    r"datetime64|to_datetime|Timestamp|Period|_range|parse_dates|Index|M8|sqlite3"
+)
+"""Code with such a word can take the text "now" or "today" for a date."""
+QUOTED_PRESENT: Final = re.compile(
+    r"""['"](now|today)\\?['"]|\bcurrent_(date|time|timestamp)\b""", re.IGNORECASE
+)
+"""The present inside a query of SQLite or pandas, or inside JSON."""
 
 
 def reads_date(tree: ast.AST, classes: Collection[str] = (), moments: Collection[str] = ()) -> bool:
@@ -35,6 +45,35 @@ def reads_date(tree: ast.AST, classes: Collection[str] = (), moments: Collection
     """
     flow = _Flow(tree, classes, moments)
     return any(flow.matters(node, is_date=flow.is_date(node)) for node in flow.parents if flow.reads(node))
+
+
+def reads_date_of_records(tree: ast.AST, arguments: str) -> bool:
+    """Return whether the clock may reach the result of a script that nobody can check against its data.
+
+    This suspects more than `reads_date`: the records may hold seconds since 1970, and any object may be a
+    date. `arguments` is the JSON of the script's values, without their names.
+    """
+    flow = _Flow(tree, (), ())
+    own = {node.name for node in flow.parents if isinstance(node, ast.FunctionDef)}
+    words = (word for node in flow.parents for _, word in ast.iter_fields(node) if isinstance(word, str))
+    reads_texts = any(map(TEXT_READERS.search, words))
+
+    def reads(node: ast.AST) -> bool:
+        user = flow.parents[node]
+        if text := _text(node):
+            is_key = isinstance(user, ast.Subscript) or (isinstance(user, ast.Dict) and node in user.keys)
+            if isinstance(user, ast.Expr) or is_key:
+                return False
+            if isinstance(user, ast.Call) and flow.name(user.func) == "getattr":
+                return text in PRESENT | SECONDS
+            return reads_texts and (text.strip().lower() in PRESENT or bool(QUOTED_PRESENT.search(text)))
+        if isinstance(node, ast.Call) and flow.name(node.func) in PRESENT - own:
+            return True
+        return flow.reads(node)
+
+    if reads_texts and QUOTED_PRESENT.search(arguments):
+        return True
+    return any(flow.matters(node, is_date=True) for node in flow.parents if reads(node))
 
 
 def uses_local_zone(tree: ast.AST) -> bool:
@@ -63,34 +102,73 @@ class _Flow:
 
     def __init__(self, tree: ast.AST, classes: Collection[str], moments: Collection[str]) -> None:
         self.parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
-        aliases = (node for node in self.parents if isinstance(node, ast.alias) and node.name in CLASSES)
-        self.classes = {*CLASSES, *classes, *(alias.asname for alias in aliases if alias.asname)}
+        self.aliases: dict[str, str] = {}
+        """The original names of the classes, functions and modules that the code has renamed."""
+        self.classes = {*CLASSES, *classes}
         self.moments = moments
         self.variables: set[str | None] = set()
         """The variables that hold a reading."""
         self.followed: set[tuple[str | None, bool]] = set()
         for node in self.parents:
-            if isinstance(node, ast.Assign) and self.is_reading(node.value):
-                self.variables.update(filter(None, map(_name, node.targets)))
+            self.note_alias(node)
+        others: set[str | None] = set()
+        for node in self.parents:
+            if isinstance(node, ast.Assign) and not isinstance(node.value, ast.Constant):
+                holders = self.variables if self.is_reading(node.value) else others
+                holders.update(filter(None, map(_name, node.targets)))
+        self.variables -= others
+
+    def note_alias(self, node: ast.AST) -> None:
+        match node:
+            case ast.alias(name, str(new)) if name in CLASSES | NAMES:
+                self.aliases[new] = name
+            case ast.Assign([ast.Name(new)], value) if self.is_of_time(value, NAMES) or (
+                self.name(value) in CLASSES | PARSERS
+            ):
+                self.aliases[new] = self.name(value) or new
+            case ast.ClassDef(new, bases) if not self.classes.isdisjoint(map(self.name, bases)):
+                self.classes.add(new)
+
+    def name(self, node: ast.AST) -> str | None:
+        return self.aliases.get(node.id, node.id) if isinstance(node, ast.Name) else _name(node)
+
+    def is_of_time(self, function: ast.AST, names: Collection[str]) -> bool:
+        """Whether an expression is one of these functions of the module `time`, under any name."""
+        owner = self.name(function.value) if isinstance(function, ast.Attribute) else "time"
+        return self.name(function) in names and owner in ("time", "_time")
 
     def is_date(self, node: ast.AST) -> bool:
         match node:
             case ast.Attribute(owner, name) if name in PRESENT:
-                return _name(owner) in self.classes
+                return not self.classes.isdisjoint((_name(owner), self.name(owner)))
             case ast.Call(function, []):
-                return _is_of_time(function, CALENDARS)
-            case ast.Call(function, [_]) if _is_of_time(function, ("strftime",)):
+                return self.is_of_time(function, CALENDARS)
+            case ast.Call(function, [_]) if self.is_of_time(function, ("strftime",)):
                 return True
-            case ast.Call(function, given, named) if _name(function) in PARSERS:
+            case ast.Call(function, given, named) if self.name(function) in PARSERS:
                 values = (*given, *(one.value for one in named))
                 return any(isinstance(one, ast.Constant) and one.value in PRESENT for one in values)
         return False
 
     def reads(self, node: ast.AST) -> bool:
-        return self.is_date(node) or (isinstance(node, ast.Call) and _is_of_time(node.func, SECONDS))
+        return self.is_date(node) or (isinstance(node, ast.Call) and self.is_of_time(node.func, SECONDS))
 
     def is_reading(self, value: ast.AST) -> bool:
-        return any(self.reads(node) or _name(node) in self.variables for node in ast.walk(value))
+        """Whether an expression is the clock's value, at most rounded, scaled or moved by a duration."""
+        match value:
+            case _ if self.reads(value) or _name(value) in self.variables:
+                return True
+            case ast.Call(ast.Name("int" | "float" | "round"), [inner, *_]):
+                return self.is_reading(inner)
+            case ast.Call(ast.Attribute(inner, "timestamp")) | ast.BinOp(inner, _, ast.Constant()):
+                return self.is_reading(inner)
+            case ast.Call(function):
+                return self.is_date(function)
+            case ast.BinOp(left, ast.Add(), right):
+                return self.is_reading(left) or self.is_reading(right)
+            case ast.BinOp(left, ast.Sub(), ast.Call(function)) if self.name(function) in DURATIONS:
+                return self.is_reading(left)
+        return False
 
     def matters(self, node: ast.AST, *, is_date: bool) -> bool:
         """Whether a reading leaves the function as a date. Bare seconds usually serve to measure time."""
@@ -98,9 +176,9 @@ class _Flow:
             if isinstance(user, ast.Call) and node is not user.func:
                 if _name(user.func) in LOGGERS:
                     return False
-                is_date |= _name(user.func) in CONVERTERS
+                is_date |= self.name(user.func) in CONVERTERS
             for other in self.others(user, node):
-                if self.is_reading(other):
+                if self.is_reading(node) and self.is_reading(other):
                     return False
                 is_date |= any(map(self.is_moment, ast.walk(other)))
             node = user
@@ -140,3 +218,7 @@ def _is_of_time(function: ast.AST, names: Collection[str]) -> bool:
 
 def _name(node: ast.AST) -> str | None:
     return node.id if isinstance(node, ast.Name) else node.attr if isinstance(node, ast.Attribute) else None
+
+
+def _text(node: ast.AST) -> str:
+    return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else ""

@@ -1,0 +1,52 @@
+"""``noria data rules``: which results of a data set wait for a person."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Annotated
+
+import typer
+
+from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
+from noria.cli.shared.errors import bad_argument
+from noria.cli.shared.help import examples
+from noria.cli.shared.node_access import JsonOption
+from noria.cli.shared.option_groups import with_groups
+from noria.cli.shared.output import note, show, warn
+from noria.datasets.errors import DataError
+from noria.datasets.owner.rules import SMALLEST_GROUP_MAX
+
+app = typer.Typer()
+
+
+@app.command(
+    epilog=examples("noria data rules cardio --smallest-group 10", "noria data rules cardio --review")
+)
+@with_groups
+def rules(
+    *,
+    name: NameArgument,
+    smallest_group: Annotated[
+        int | None,
+        typer.Option(min=2, max=SMALLEST_GROUP_MAX, help="Hold results about fewer records for review."),
+    ] = None,
+    review: Annotated[bool, typer.Option("--review", help="Hold every result for review.")] = False,
+    decision: DecisionOptions,
+    options: OwnerOptions,
+    json_output: JsonOption = False,
+) -> None:
+    """Show a data set's rules, or tighten them.
+
+    A change acts at once, also on stored results that no person has released. It cannot be undone.
+    """
+    folder = open_folder(name, options)
+    with closing(folder.database()) as database:
+        old = database.rules_in_force(folder.rules)
+        with bad_argument(DataError):
+            new = database.tighten(folder.rules, review, smallest_group, decision.author())
+    if new != old:
+        note("the new rules also hold for stored results that no person has released")
+    if unchecked := new.warning():
+        warn(unchecked)
+    fields = {"review": new.review, "smallest_group": new.smallest_group, "result_bytes": new.result_bytes}
+    show(json_output, f"{name}: {new.describe_review()}", name=name, **fields)

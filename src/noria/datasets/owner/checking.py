@@ -1,0 +1,67 @@
+"""Apply the rule ``smallest_group`` to stored results, one at a time and off the service's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from functools import partial
+from typing import Final
+
+from noria.datasets.errors import DataError
+from noria.datasets.owner.database import Database, Stored
+from noria.datasets.owner.private_folder import PrivateFolder
+from noria.primitives.daemon_calls import call_in_daemon
+
+CHECK_SECONDS: Final = 1800
+"""The largest data set takes minutes. A check that hangs must not hold up all later ones."""
+
+
+def find_risks(*_: object, **__: object) -> list[str]:
+    """Hold every result, because nothing compares it with the records yet."""
+    raise DataError("this build cannot check results")
+
+
+class Checker:
+    """Checks the results of one data set. `task` is the check in progress."""
+
+    def __init__(self, folder: PrivateFolder, database: Database) -> None:
+        self._folder = folder
+        self._database = database
+        self._subject = (0, 0)
+        """The id of the outcome under check, and the smallest group."""
+        self.task: asyncio.Task[list[str]] | None = None
+
+    def is_pending(self, stored: Stored, script: bytes) -> bool:
+        """Return whether a waiting outcome lacks its check under the present rules. Start it in its turn."""
+        group = self._database.rules_in_force(self._folder.rules).smallest_group
+        if group is None or stored.checked >= group:
+            return False
+        if self.task is None:
+            self._subject = stored.id, group
+            self.task = asyncio.create_task(self._reasons(stored, script, group))
+        return True
+
+    def collect(self) -> None:
+        """Store the findings of a check that has ended."""
+        if self.task is not None and self.task.done():
+            reasons = self.task.result()
+            self.task = None
+            self._database.note_check(*self._subject, reasons, self._folder.rules)
+
+    def cancel(self) -> None:
+        """Abandon the check in progress. Its result goes on waiting."""
+        if self.task is not None:
+            self.task.cancel()
+            self.task = None
+
+    async def _reasons(self, stored: Stored, script: bytes, group: int) -> list[str]:
+        if stored.result is None:
+            return []  # A failure leaves without any text.
+        data = self._folder.path / "data"
+        call = partial(find_risks, stored.result, data, group, arguments=stored.arguments, script=script)
+        try:
+            async with asyncio.timeout(CHECK_SECONDS):
+                return await asyncio.wrap_future(call_in_daemon(call, "noria-check"))
+        except Exception as error:
+            cause = "".join(traceback.format_exception_only(error)).strip()
+            return [f"the check has failed, so nothing is known of this result: {cause:.500}"]

@@ -1,0 +1,77 @@
+"""What the text of a script and of its values gives away without a run."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterable, Iterator
+
+from noria.datasets.arguments import named_texts, split_choices
+from noria.datasets.scripts import reads_clock
+from noria.datasets.trials.readings import describe_rewriting, find_doubts
+from noria.datasets.trials.runs import Trials
+from noria.datasets.trials.spellings import Spelling
+from noria.primitives.syntax import parse_quietly
+from noria.work.capture.source_warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
+
+
+def read_lists(texts: Iterable[str]) -> dict[str, list[Spelling]]:
+    """Read texts such as ``min_age=18,40``, or raise `DataError`."""
+    return {name: list(map(Spelling.read, items)) for name, items in split_choices(texts).items()}
+
+
+def doubts_before_asking(script: bytes, texts: Iterable[str]) -> list[str]:
+    """Return why the answer to such arguments may be wrong, whatever release of Noria the owner has."""
+    spellings = _read_arguments(texts)
+    doubts = [describe_rewriting(name, each) for name, each in spellings.items() if each.is_rewritten]
+    doubts += _commas(spellings)
+    if reads_clock(script, {name: each.value for name, each in spellings.items()}):
+        doubts.append(Risk.DATE.value)
+    return doubts
+
+
+def doubts_after_trying(trials: Trials, texts: Iterable[str]) -> list[str]:
+    """Return why the result of such arguments may be wrong. This tries their other readings."""
+    spellings = _read_arguments(texts)
+    question = {name: each.value for name, each in spellings.items()}
+    doubts = find_doubts(trials, {name: [each] for name, each in spellings.items()}, [question])
+    return [*_commas(spellings), *(each.text for each in doubts)]
+
+
+def seeding_warning(script: bytes) -> str | None:
+    """Warn if a script chooses its own seed, because noise that the researcher can repeat hides nothing."""
+    nodes = ast.walk(parse_quietly(script))
+    lines = [node.lineno for node in nodes if isinstance(node, ast.Call) and _has_known_seed(node)]
+    if not lines:
+        return None
+    return (
+        f"line {min(lines)} seeds the random numbers, and the researcher knows every constant, value and "
+        "clock reading of a run. Noise from such a seed protects nothing, since it can be subtracted: if the "
+        "script adds noise, have the seed removed"
+    )
+
+
+def _read_arguments(texts: Iterable[str]) -> dict[str, Spelling]:
+    return {name: Spelling.read(text) for name, text in named_texts(texts).items()}
+
+
+def _commas(spellings: dict[str, Spelling]) -> Iterator[str]:
+    for name, each in spellings.items():
+        if each.has_comma:
+            yield (
+                f"the script gets {name}={each.typed} as one text: write a number like 1000 or 1.5, a list "
+                f"like '{name}=[1,5]', or text like '{name}=\"{each.typed}\"'"
+            )
+
+
+def _has_known_seed(call: ast.Call) -> bool:
+    if callee(call) in SEEDERS:
+        return any(map(_is_known, (*call.args, *(each.value for each in call.keywords))))
+    return any(_is_known(each.value) for each in call.keywords if each.arg in SEED_OPTIONS)
+
+
+def _is_known(seed: ast.expr) -> bool:
+    """Whether a seed is neither absent, nor a generator, nor drawn from the data set's secret numbers."""
+    if isinstance(seed, ast.Constant):
+        return seed.value is not None
+    secret = {"secrets", "urandom", "SystemRandom", "randbits", "token_bytes", "rng", *SEEDERS} - {"seed"}
+    return secret.isdisjoint(map(name_of, ast.walk(seed)))

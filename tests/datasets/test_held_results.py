@@ -1,0 +1,97 @@
+"""The rule ``smallest_group`` and tightened rules in the owner's service, with a stand-in for the check."""
+
+import asyncio
+
+import pytest
+
+from noria.bindings.access import ChainAccessError
+from noria.datasets.owner import checking
+from noria.datasets.owner.access_log import waiting_entries
+from noria.datasets.owner.decisions import Author
+from noria.datasets.running import Outcome
+from tests.datasets.chain import ASKER, STRANGER
+from tests.datasets.hospital import MARK, SCRIPT, open_hospital
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def _check(monkeypatch):
+    """The age stands for the size of the group, and 0 breaks the check."""
+
+    def find_risks(result, data, smallest_group, *, arguments, script):
+        assert (script, (data / "patients.csv").exists()) == (SCRIPT, True)
+        if not arguments["age"]:
+            raise KeyError(MARK)
+        return [MARK] * (arguments["age"] < smallest_group)
+
+    monkeypatch.setattr(checking, "find_risks", find_risks)
+
+
+async def work(hospital) -> None:
+    for _ in range(8):
+        await hospital.work(1)
+        if task := hospital.service._checker.task:
+            await asyncio.wait([task])
+
+
+async def states(hospital, *requests) -> list[str]:
+    await work(hospital)
+    return [hospital.entry(each).state for each in requests]
+
+
+async def test_a_finding_or_an_error_of_the_check_holds_a_result_and_no_reason_leaves(tmp_path):
+    async with open_hospital(tmp_path, "smallest_group = 10") as hospital:
+        hospital.approve([0, 3, 40])
+        broken, small, large = [await hospital.ask(age) for age in (0, 3, 40)]
+        assert await states(hospital, broken, small, large) == ["review", "review", "answered"]
+        outcomes = [hospital.entry(each).outcome for each in (broken, small)]
+        assert all(MARK in hospital.database.stored(each).risks[0] for each in outcomes)
+        hospital.database.review(outcomes[0], "released")
+        hospital.database.review(outcomes[1], "withheld", Author(reason=MARK))
+        assert await states(hospital, broken, small) == ["answered", "refused"]
+        assert MARK not in "".join(hospital.lines) + (await hospital.reply(small)).text.decode()
+
+
+@pytest.mark.parametrize(("review", "expected"), [(False, "answered"), (True, "review")])
+async def test_tighter_rules_hold_stored_results_that_no_person_has_released(tmp_path, review, expected):
+    async with open_hospital(tmp_path) as hospital:
+        hospital.approve([3, 4, 40], accounts=(ASKER.address, STRANGER.address))
+        first = [await hospital.ask(age) for age in (3, 4, 40)]
+        assert await states(hospital, *first) == ["answered"] * 3
+        hospital.database.review(hospital.entry(first[1]).outcome, "released")
+        hospital.database.tighten(hospital.folder.rules, review, 10)
+        again = [await hospital.ask(age, asker=STRANGER) for age in (3, 4, 40)]
+        assert await states(hospital, *again) == ["review", "answered", expected]
+        hospital.database.tighten(hospital.folder.rules, False, 50)
+        assert await states(hospital, await hospital.ask(40)) == ["review"]
+        assert len(hospital.runs) == 3
+
+
+async def test_tighter_rules_hold_a_sealed_answer_that_no_node_has_taken(tmp_path, monkeypatch):
+    async def down(_):
+        raise ChainAccessError("gone")
+
+    async with open_hospital(tmp_path) as hospital:
+        hospital.approve([3])
+        request = await hospital.ask(3)
+        with monkeypatch.context() as patch:
+            patch.setattr(hospital.access, "send", down)
+            await work(hospital)
+        hospital.database.tighten(hospital.folder.rules, False, 10)
+        await work(hospital)
+        assert await hospital.state(request) == "open"
+        [entry] = waiting_entries(hospital.database)
+        hospital.database.review(entry.outcome, "released")
+        assert await states(hospital, request) == ["answered"]
+
+
+async def test_neither_an_older_service_nor_an_overtaken_check_releases_under_tighter_rules(tmp_path):
+    async with open_hospital(tmp_path) as hospital:
+        hospital.approve()
+        database = hospital.database
+        permit = database.admit(ASKER.address, database.approvals()[0].script, {"age": 40})
+        database.tighten(hospital.folder.rules, False, 20)
+        database.store(permit, Outcome(b"15", "", 1), False)
+        database.note_check(database.outcome(permit.key).id, 10, [], hospital.folder.rules)
+        assert database.outcome(permit.key).review == "waiting"
