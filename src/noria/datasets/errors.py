@@ -11,3 +11,7 @@ class NoDataMarket(DataError):
 
 class BadEnvelope(DataError):
     """A question or a reply is too long, malformed, or sealed for another key or request."""
+
+
+class BadSample(DataError):
+    """A sample holds a real record, or a script that works on it could fail on the data."""

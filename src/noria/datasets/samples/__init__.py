@@ -1,0 +1,1 @@
+"""Invent a public sample of a data set, and check one that the owner gives."""

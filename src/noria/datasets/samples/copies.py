@@ -1,0 +1,177 @@
+"""Refuse a sample that repeats records of the data, whole or disguised."""
+
+from __future__ import annotations
+
+from bisect import bisect
+from collections.abc import Callable
+from datetime import datetime
+from functools import cache
+from itertools import compress, pairwise
+from typing import Final, TypeAlias
+
+from noria.datasets.errors import BadSample
+from noria.datasets.samples.chance import Copies, Judge, at_least
+from noria.datasets.samples.excerpt import Excerpt, Place, header_of
+from noria.datasets.samples.matching import Column, Matching
+from noria.datasets.samples.people import is_key
+from noria.datasets.tables.forms import Form, form_of, is_missing
+from noria.datasets.tables.table import Block, Table
+
+LIMIT: Final = 0.002
+"""Matches with a smaller chance are copies."""
+NEAR_LIMIT: Final = 1e-7
+BANDS: Final = 16
+"""To find changed numbers and dates, a column is cut into bands with equally many records."""
+REMEDY: Final = "Everybody can read the sample: write invented records, or let `noria data sample` do it"
+
+Cleaner: TypeAlias = Callable[[list[str]], list[str]]
+
+
+def pair_columns(sample: Table, data: Table) -> list[tuple[int, int]]:
+    """Return the sample's columns with those of the data: by name, or else by position."""
+    theirs = header_of(data)
+    if header_of(sample) != theirs and sample.has_header and data.has_header:
+        positions = {name: position for position, name in enumerate(theirs)}
+        named = [(ours, positions[name]) for ours, name in enumerate(header_of(sample)) if name in positions]
+        if named:
+            return named
+    return [(each, each) for each in range(len(theirs))] if len(sample.columns) == len(theirs) else []
+
+
+class Comparison:
+    """Compares a sample with about `size` rows of tables that have one header, and begin with `head`."""
+
+    def __init__(self, sample: Excerpt, pairs: list[tuple[int, int]], head: Block, size: int) -> None:
+        self._sample = sample
+        # Two tables that number their rows agree there without a copy.
+        self._pairs = [pair for pair in pairs if not _counts_rows(sample.columns[pair[0]])] or pairs
+        self._cleaners: list[Cleaner] = []
+        self._cells: Block = []
+        for ours, theirs in self._pairs:
+            form = form_of(head[theirs])
+            clean = _cleaner(form, head[theirs])
+            self._cleaners.append(clean)
+            self._cells.append(clean(_respell(sample.columns[ours], sample.forms[ours], form, head[theirs])))
+        self._matching = Matching(self._cells, self._select(head), size)
+
+    def add(self, block: Block, place: Place) -> None:
+        """Compare more rows of the data."""
+        self._matching.add(self._select(block), place)
+
+    def _select(self, block: Block) -> Block:
+        return [clean(block[theirs]) for (_, theirs), clean in zip(self._pairs, self._cleaners, strict=True)]
+
+    def finish(self, data: Excerpt) -> list[str]:
+        """Raise `BadSample` for copies, and return warnings of matches that may be chance."""
+        excerpt = self._select(data.columns)
+        keys = {index for index, (_, theirs) in enumerate(self._pairs) if is_key(data.table.columns[theirs])}
+        judge = Judge(self._matching, excerpt, keys)
+        if equal := judge.equal_row():
+            raise BadSample(f"{self._describe(equal)}. {REMEDY}")
+        notes = []
+        for copies in judge.copies(LIMIT):
+            if copies.is_certain:
+                raise BadSample(f"{self._describe(copies)}, which chance does not explain. {REMEDY}")
+            if 2 * copies.count > len(self._sample.places):
+                notes = [f"{self._describe(copies)}: share the sample only if these values identify nobody"]
+        for (ours, _), column in zip(self._pairs, self._matching.columns, strict=True):
+            notes += self._check_unique_values(ours, column)
+        if data.share > 0.2:
+            self._refuse_near_copies(data, excerpt, keys)
+        return notes
+
+    def _check_unique_values(self, ours: int, column: Column) -> list[str]:
+        values = {cell for cell in column.cells if not is_missing(cell)}
+        hits = [cell for cell in values if column.counts[cell] == 1]
+        if not hits or _counts_rows(self._sample.columns[ours]):
+            return []
+        path, line = self._sample.places[min(map(column.cells.index, hits[:100]))]
+        where = f"the column {self._name(ours)} of {path}"
+        if at_least(len(hits), len(values), min(1.0, 2 * column.hit_rate(1))) * len(self._pairs) < LIMIT:
+            raise BadSample(
+                f"{where} has {len(hits):,} values that each belong to one real record, as in line {line}. "
+                f"{REMEDY}"
+            )
+        if column.hit_rate(0) == 0 and len(column.probes) >= 50:
+            return [
+                f"in line {line}, {where} has the value of one real record: make sure that it is invented"
+            ]
+        return []
+
+    def _refuse_near_copies(self, data: Excerpt, excerpt: Block, keys: set[int]) -> None:
+        """Compare again with bands for numbers and dates, which rounding or noise seldom leaves."""
+        real = list(excerpt)
+        given = list(self._cells)
+        for index, (_, theirs) in enumerate(self._pairs):
+            if index not in keys and (band := _bander(data.forms[theirs], excerpt[index])):
+                real[index] = list(map(band, real[index]))
+                given[index] = list(map(band, given[index]))
+        if real == excerpt:
+            return
+        matching = Matching(given, real, len(data.places))
+        matching.add(real, data.places)
+        for copies in Judge(matching, real, keys).copies(NEAR_LIMIT):
+            if copies.is_certain:
+                raise BadSample(
+                    f"{self._describe(copies, 'is close to')}, which chance does not explain. {REMEDY}"
+                )
+
+    def _describe(self, copies: Copies, verb: str = "repeats") -> str:
+        ours, line = self._sample.places[copies.row]
+        theirs, real_line = copies.place
+        names = [self._name(each) for each, _ in compress(self._pairs, copies.agreement)]
+        more = f", like {copies.count - 1:,} more" if copies.count > 1 else ""
+        if verb == "repeats" and len(names) == len(self._sample.table.columns):
+            return f"line {line} of {ours} is line {real_line} of {theirs}{more}"
+        listed = ", ".join(names[:8]) + (" and others" if len(names) > 8 else "")
+        return f"line {line} of {ours} {verb} line {real_line} of {theirs} in {listed}{more}"
+
+    def _name(self, column: int) -> str:
+        return f"{self._sample.table.columns[column]!r:.40}"
+
+
+def _counts_rows(cells: list[str]) -> bool:
+    numbers = [int(cell) for cell in cells if cell.strip().isdecimal() and len(cell) < 10]
+    is_consecutive = all(second == first + 1 for first, second in pairwise(numbers))
+    return len(numbers) == len(cells) > 2 and numbers[0] <= 1 and is_consecutive
+
+
+def _cleaner(form: Form, head: list[str]) -> Cleaner:
+    """Return what removes capitals and blanks from a column of the data, at the least cost."""
+    if any(cell != cell.strip() for cell in head):
+        return lambda cells: list(map(str.casefold, map(str.strip, cells)))
+    if form.kind in ("text", "empty"):
+        return lambda cells: list(map(str.casefold, cells))
+    return lambda cells: cells
+
+
+def _respell(cells: list[str], own: Form, form: Form, head: list[str]) -> list[str]:
+    """Write a column of the sample as the data would write its values."""
+    values = [(cell, form.parse(cell)) for cell in head[:100]]
+    is_regular = all(form.write(value) == cell for cell, value in values if value is not None)
+    blank = next(filter(is_missing, head), "")
+
+    @cache
+    def respell(cell: str) -> str:
+        fits = form.fits(cell)
+        value = form.parse(cell) if fits or own.kind != form.kind else own.parse(cell)
+        if value is not None and (is_regular or not fits):
+            return form.write(value)
+        return blank if is_missing(cell) else cell.strip()
+
+    return list(map(respell, cells))
+
+
+def _bander(form: Form, cells: list[str]) -> Callable[[str], str] | None:
+    """Return what gives a cell's band; None for a column with few different values."""
+
+    @cache
+    def number(cell: str) -> float | None:
+        value = form.parse(cell)
+        return float(value.toordinal()) if isinstance(value, datetime) else value
+
+    if form.kind == "text" or len(set(cells)) < 2 * BANDS:
+        return None
+    values = sorted(value for value in map(number, cells) if value is not None)
+    edges = values[:: 1 + len(values) // BANDS][1:]
+    return lambda cell: cell if (value := number(cell)) is None else f"band {bisect(edges, value)}"

@@ -1,0 +1,96 @@
+"""A bounded random choice of a table's rows."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from functools import cached_property
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from noria.datasets.tables.forms import Form, form_of
+from noria.datasets.tables.table import Block, Table, to_block
+
+ROWS_MAX: Final = 20_000
+CELLS_MAX: Final = 300_000
+CHARACTERS_MAX: Final = 16 << 20
+
+Place: TypeAlias = tuple[Path, int]
+"""A file and a line."""
+
+
+def header_of(table: Table) -> tuple[str, ...]:
+    """Return a table's column names as they are compared."""
+    return tuple(name.strip().casefold() for name in table.columns)
+
+
+def placed_blocks(table: Table, path: Path) -> Iterator[tuple[Block, Place]]:
+    """Yield each block with the place of its first row."""
+    line = table.first_line
+    for block in table.blocks:
+        yield block, (path, line)
+        line += len(block[0])
+
+
+class Excerpt:
+    """Rows with content from tables that have one header. The choice is the same each time.
+
+    Attributes
+    ----------
+    count
+        All rows that were offered.
+    share
+        The chance of a row to be kept.
+    """
+
+    def __init__(self, table: Table, *, keeps_all: bool = False) -> None:
+        self.table = table
+        self.count = 0
+        self.share = 1.0
+        self.places: list[Place] = []
+        self._rows: list[tuple[str, ...]] = []
+        self._keeps_all = keeps_all
+        self._chance = random.Random(0)
+        self.size = 0
+
+    def add(self, block: Block, place: Place) -> None:
+        """Offer more rows."""
+        path, line = place
+        length = len(block[0])
+        self.count += length
+        for index in self._choose(length, self.share):
+            row = tuple([column[index] for column in block])
+            if content := "".join(row).strip():
+                self._rows.append(row)
+                self.places.append((path, line + index))
+                self.size += len(content)
+        rows_max = min(ROWS_MAX, max(200, CELLS_MAX // len(block)))
+        while not self._keeps_all and (len(self._rows) > rows_max or self.size > CHARACTERS_MAX):
+            kept = self._choose(len(self._rows), 0.5)
+            self._rows = [self._rows[index] for index in kept]
+            self.places = [self.places[index] for index in kept]
+            self.size //= 2
+            self.share /= 2
+
+    def _choose(self, length: int, share: float) -> list[int]:
+        if share == 1:
+            return list(range(length))
+        count = int(length * share + self._chance.random())
+        return sorted(self._chance.sample(range(length), count))
+
+    @cached_property
+    def columns(self) -> Block:
+        """The kept rows, once all are offered."""
+        return to_block(self._rows, len(self.table.columns))
+
+    @cached_property
+    def forms(self) -> list[Form]:
+        """Each column's form."""
+        return [form_of(spread(cells)) for cells in self.columns]
+
+
+def spread(cells: list[str]) -> list[str]:
+    """Return the different cells, in an order whose start represents them all."""
+    different = list(dict.fromkeys(cells))
+    step = 1 + len(different) // 400
+    return [cell for start in range(step) for cell in different[start::step]]

@@ -1,0 +1,142 @@
+"""Invent a public sample with the form of a data set."""
+
+from __future__ import annotations
+
+import json
+import random
+import tempfile
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.datasets.errors import BadSample, DataError
+from noria.datasets.sample import check_sample, list_files
+from noria.datasets.samples.excerpt import Excerpt, placed_blocks
+from noria.datasets.samples.people import People, is_key
+from noria.datasets.samples.values import ColumnInventor
+from noria.datasets.samples.writing import Invented, can_write, write_file
+from noria.datasets.tables.formats import refuse_unreadable
+from noria.datasets.tables.reading import read_tables
+from noria.datasets.tables.table import UnknownFormat
+from noria.primitives.hashes import blake3
+
+ROWS: Final = 100
+ROWS_MAX: Final = 10_000
+FILES_MAX: Final = 32
+"""The sample shows the files' names. In a larger folder they may well be those of people."""
+ATTEMPTS: Final = 4
+_BY_HAND: Final = "save the data as CSV or .xlsx, or write a sample yourself and give it with --sample"
+
+
+@dataclass(frozen=True, slots=True)
+class InventedSample:
+    """A sample's files by the names of the data, their tables, and warnings for the owner."""
+
+    files: dict[str, bytes]
+    tables: dict[str, list[Invented]]
+    warnings: list[str]
+
+    def write(self, path: Path, *, as_folder: bool) -> None:
+        """Write the one file, or a folder with all. Raise `OSError` if a file exists."""
+        for name, content in self.files.items():
+            target = path / name if as_folder else path
+            target.parent.mkdir(parents=True, exist_ok=True)
+            with target.open("xb") as file:
+                file.write(content)
+
+
+def invent_sample(data: Path, rows: int = ROWS) -> InventedSample:
+    """Invent `rows` records for each table of a file or folder. The same data gives the same records.
+
+    Raises
+    ------
+    DataError
+        If a file has a format that Noria cannot write, or no script can read.
+    """
+    files = list_files(data)
+    for name, path in files.items():
+        refuse_unreadable(name, path)
+    if len(files) > FILES_MAX:
+        raise DataError(
+            f"a sample would show the names of all {len(files):,} files in {data}: join their tables, or write "
+            "a sample yourself and give it with --sample"
+        )
+    excerpts = {name: _read(name, path) for name, path in files.items()}
+    for attempt in range(ATTEMPTS):
+        keys: dict[str, list[str]] = {}
+        tables = {
+            name: _invent(name, path, excerpts[name], rows, attempt, keys) for name, path in files.items()
+        }
+        sample = InventedSample({name: write_file(name, tables[name]) for name in files}, tables, [])
+        try:
+            sample.warnings.extend(_check(data, sample))
+        except BadSample as error:
+            # An invented record can resemble a real one by bad luck.
+            problem = str(error).split(". ")[0].split(": ")[0]
+        else:
+            return sample
+    raise DataError(
+        f"Noria cannot invent a sample of {data} ({problem}): write one, and give it with --sample"
+    )
+
+
+def _read(name: str, path: Path) -> list[Excerpt]:
+    excerpts = []
+    try:
+        for table in read_tables(name, path):
+            excerpt = Excerpt(table)
+            for block, place in placed_blocks(table, path):
+                excerpt.add(block, place)
+            if not can_write(table):
+                kind = table.layout.format if table.layout.is_flat else "nested records"
+                raise DataError(f"Noria cannot invent a file like {path} ({kind}): {_BY_HAND}")
+            excerpts.append(excerpt)
+    except UnknownFormat as error:
+        raise DataError(f"{error}: {_BY_HAND}") from None
+    if not any(excerpt.places for excerpt in excerpts):
+        raise DataError(f"{path} has no records: remove it from the data")
+    return excerpts
+
+
+def _invent(
+    name: str, path: Path, excerpts: list[Excerpt], rows: int, attempt: int, keys: dict[str, list[str]]
+) -> list[Invented]:
+    """Invent a file's tables. `keys` has the people's numbers so far, so that the tables can be joined."""
+    invented = []
+    for excerpt, table in zip(excerpts, read_tables(name, path), strict=True):
+        inventors = _inventors(excerpt, rows, attempt) if excerpt.places else []
+        offers = [set(inventor.offers) for inventor in inventors]
+        counts: list[Counter[str]] = [Counter() for _ in inventors]
+        for block in table.blocks:
+            for count, wanted, cells in zip(counts, offers, block, strict=False):
+                count.update(filter(wanted.__contains__, cells) if wanted else ())
+        columns = []
+        for column, inventor, count in zip(excerpt.table.columns, inventors, counts, strict=False):
+            cells = inventor.choose(count, is_key=is_key(column))
+            columns.append(keys.setdefault(column, cells) if is_key(column) else cells)
+        invented.append(Invented(excerpt.table, list(map(list, zip(*columns, strict=True)))))
+    return invented
+
+
+def _inventors(excerpt: Excerpt, rows: int, attempt: int) -> list[ColumnInventor]:
+    # Whoever knew the seed could see which offers were dropped because a record has them.
+    chance = random.Random(blake3(json.dumps([attempt, excerpt.columns]).encode()))
+    people = People(excerpt)
+    return [
+        ColumnInventor(people.cells(column), excerpt.forms[column], people.shared(column), rows, chance)
+        for column in range(len(excerpt.table.columns))
+    ]
+
+
+def _check(data: Path, sample: InventedSample) -> list[str]:
+    """Check the sample like any other, and return the warnings that concern an invented one."""
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "sample")
+        sample.write(path, as_folder=data.is_dir())
+        check_sample(data, path)
+    return [
+        f"the sample takes the first line of {name} for a header: make sure that it is no record"
+        for name, tables in sample.tables.items()
+        if any(each.table.is_header_doubtful for each in tables)
+    ]

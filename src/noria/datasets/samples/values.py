@@ -1,0 +1,116 @@
+"""Invent the cells of one column from what whole groups of its records share."""
+
+from __future__ import annotations
+
+import math
+import random
+import string
+from collections import Counter
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from typing import Final
+
+from noria.datasets.samples.people import GROUP
+from noria.datasets.tables.forms import DateForm, Form, NumberForm, is_missing, shape_of
+
+CATEGORIES_MAX: Final = 30
+"""If a column has at most so many shared values, the sample has each of them."""
+STRAY: Final = "other text"
+"""Stands for rare texts in a column of numbers or dates."""
+
+_EPOCH: Final = datetime(1970, 1, 1)
+_DAY: Final = 86_400
+_ALPHABETS: Final = {"9": string.digits, "A": string.ascii_uppercase, "a": string.ascii_lowercase}
+
+
+class ColumnInventor:
+    """Invents `rows` cells like `cells`. It repeats only the `shared` values and the marks for missing ones.
+
+    Attributes
+    ----------
+    offers
+        Invented values. Count them in the data before you call `choose`.
+    """
+
+    def __init__(
+        self, cells: list[str], form: Form, shared: dict[str, int], rows: int, chance: random.Random
+    ) -> None:
+        self._form = form
+        self._rows = rows
+        self._chance = chance
+        counts = Counter(cells)
+        blanks = {cell: number for cell, number in counts.items() if is_missing(cell)}
+        self._known = shared | blanks or ({} if cells else {"": 1})
+        self._musts = [*blanks, *(shared if len(shared) <= CATEGORIES_MAX else ())]
+        rare = [cell for cell in cells if cell not in self._known]
+        self._rare_count = len(rare) if 20 * len(rare) > len(cells) else 0
+        values = [form.parse(cell) for cell in cells if not is_missing(cell)]
+        if form.kind in ("number", "date") and None in values and all(map(form.fits, shared.keys() - blanks)):
+            self._musts.append(STRAY)
+        draw = self._drawer([value for value in values if value is not None], rare)
+        self.offers = list(dict.fromkeys(draw() for _ in range(4 * rows))) if self._rare_count else []
+
+    def _drawer(self, values: list[float | datetime], rare: list[str]) -> Callable[[], str]:
+        form = self._form
+        if isinstance(form, NumberForm):
+            numbers = sorted(value for value in values if isinstance(value, float))
+            digits = len(str(int(abs(numbers[len(numbers) // 2])))) if numbers else 1
+            low, high = _bounds(numbers) or (10 ** (digits - 1) * (digits > 1), 10**digits - 1)
+            return lambda: form.write(self._chance.uniform(low, high))
+        if isinstance(form, DateForm):
+            days = sorted(
+                (value - _EPOCH).total_seconds() / _DAY for value in values if isinstance(value, datetime)
+            )
+            first, last = _bounds(days) or (11_000, 18_000)
+            return lambda: form.write(_EPOCH + timedelta(days=self._chance.uniform(first, last)))
+        alphabets = _alphabets(rare)
+        return lambda: "".join(map(self._chance.choice, alphabets))
+
+    def choose(self, counts: Counter[str], *, is_key: bool) -> list[str]:
+        """Return the column. `counts` says how often the data has each of the `offers`."""
+        free = [offer for offer in self.offers if not 0 < counts[offer] < GROUP]
+        if is_key or 10 * sum(counts[offer] == 1 for offer in self.offers) > 9 * len(self.offers):
+            free = self._unused([offer for offer in self.offers if not counts[offer]])
+        elif 2 * len(free) < len(self.offers) and self._form.kind != "text":
+            # The range is so full, as of ages, that any value is somebody's. So none tells of a person.
+            free = self.offers
+        elif not free:
+            free = self._unused([])
+        weights = [self._rare_count, *self._known.values()]
+        drawn = self._chance.choices([None, *self._known], weights, k=self._rows)
+        cells = [free[row % len(free)] if cell is None else cell for row, cell in enumerate(drawn)]
+        musts = list(dict.fromkeys(self._musts))[: self._rows // 2]
+        for row, cell in zip(self._chance.sample(range(self._rows), len(musts)), musts, strict=True):
+            cells[row] = cell
+        return cells
+
+    def _unused(self, free: list[str]) -> list[str]:
+        """Return a different value for each row. If the data's range has too few, take longer ones."""
+        if len(free) >= self._rows or not self.offers or self._form.kind == "date":
+            return free or self.offers
+        if self._form.kind == "number":
+            digits = max(sum(map(str.isdigit, offer)) for offer in self.offers)
+            return [self._form.write(10 ** (digits + 1) + row) for row in range(self._rows)]
+        return [f"{self.offers[row % len(self.offers)]}x{row}" for row in range(self._rows)]
+
+
+def _bounds(values: list[float]) -> tuple[float, float] | None:
+    """Return round numbers with at least `GROUP` of the sorted values beyond each."""
+    if len(values) <= 2 * GROUP or values[GROUP - 1] == values[-GROUP]:
+        return None
+    low = values[GROUP - 1]
+    high = values[-GROUP]
+    step = 10.0 ** math.floor(math.log10((high - low) / 4))
+    return math.ceil(low / step) * step, math.floor(high / step) * step
+
+
+def _alphabets(texts: list[str]) -> list[str]:
+    """Return the characters for each position of a text with the usual shape, such as ``P-9999``."""
+    different = list(dict.fromkeys(texts))[:2_000]
+    shapes = Counter(map(shape_of, different))
+    shape = max(shapes, key=shapes.__getitem__, default="")
+    if shapes[shape] < GROUP or len(shape) > 100:
+        return [*"Text ", *[string.digits] * 4]
+    alike = [text for text in different if shape_of(text) == shape]
+    positions = zip(shape, map(set, zip(*alike, strict=True)), strict=True)
+    return [min(seen) if len(seen) == 1 else _ALPHABETS.get(mark, mark) for mark, seen in positions]

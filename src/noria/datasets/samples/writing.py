@@ -1,0 +1,122 @@
+"""Write invented tables in the layout of the data."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import zipfile
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+
+import openpyxl
+
+from noria.datasets.tables.delimited import ASCII, LEGACY
+from noria.datasets.tables.reading import PACKINGS, TEXT
+from noria.datasets.tables.records import ARRAY, LINES
+from noria.datasets.tables.table import Layout, Table
+from noria.datasets.tables.typed import XLSX
+
+_CODECS: Final = {ASCII: "utf-8", LEGACY: "cp1252"}
+_ACCENTED: Final = "Inventé"
+
+
+@dataclass(frozen=True, slots=True)
+class Invented:
+    """Invented rows for a table of the data."""
+
+    table: Table
+    rows: list[list[str]]
+
+
+def can_write(table: Table) -> bool:
+    """Return whether `write_file` knows a table's format."""
+    layout = table.layout
+    is_member = layout.packing == "zip" and (bool(table.name) or layout.format == XLSX)
+    return layout.format in (TEXT, XLSX, LINES, ARRAY) and layout.is_flat and not is_member
+
+
+def write_file(name: str, tables: list[Invented]) -> bytes:
+    """Return the file with these tables, which a script opens as `name`."""
+    layout = tables[0].table.layout
+    content = _workbook(tables) if layout.format == XLSX else _encoded(tables[0])
+    stream = io.BytesIO()
+    if layout.packing == "zip":
+        with zipfile.ZipFile(stream, "w") as archive:
+            archive.writestr(zipfile.ZipInfo(layout.member), content, zipfile.ZIP_DEFLATED)
+    elif layout.packing:
+        with PACKINGS[layout.packing][1](stream, "wb") as packed:
+            packed.write(content)
+    return stream.getvalue() or content
+
+
+def _encoded(invented: Invented) -> bytes:
+    layout = invented.table.layout
+    write = _delimited if layout.format == TEXT else _json
+    if layout.encoding == LEGACY and write(invented).isascii():
+        # Otherwise a script could read the sample as UTF-8.
+        row = invented.rows[-1]
+        row[max(range(len(row)), key=lambda column: sum(map(str.isalpha, row[column])))] = _ACCENTED
+    text = write(invented).replace("\n", layout.line_end)
+    return text.encode(_CODECS.get(layout.encoding, layout.encoding), "surrogateescape")
+
+
+def _delimited(invented: Invented) -> str:
+    table = invented.table
+    layout = table.layout
+    text = io.StringIO()
+    text.writelines(_title(title, layout) + "\n" for title in table.titles)
+    rows = [table.columns] * table.has_header + invented.rows
+    if not layout.separator:
+        return text.getvalue() + "".join(row[0] + "\n" for row in rows)
+    csv.writer(text, delimiter=layout.separator, lineterminator="\n").writerows(rows)
+    return text.getvalue()
+
+
+def _title(title: str, layout: Layout) -> str:
+    """Keep a title's place, but not its words."""
+    if title.lower().startswith("sep=") or not title.strip(layout.separator + " "):
+        return title
+    padding = title[len(title.rstrip(layout.separator)) :]
+    return ("# Invented records" if title.startswith("#") else "Invented_records") + padding
+
+
+def _json(invented: Invented) -> str:
+    table = invented.table
+    records = (dict(zip(table.columns, _typed(table, row), strict=True)) for row in invented.rows)
+    lines = [json.dumps(record, ensure_ascii=False, default=str) for record in records]
+    if table.layout.format == LINES:
+        return "\n".join(lines) + "\n"
+    return "[\n" + ",\n".join(lines) + "\n]\n"
+
+
+def _workbook(tables: list[Invented]) -> bytes:
+    book = openpyxl.Workbook()
+    book.remove(book.active)
+    for invented in tables:
+        table = invented.table
+        sheet = book.create_sheet(table.name)
+        for title in table.titles:
+            sheet.append([_title(title, table.layout) or None])
+        if table.has_header:
+            sheet.append([name or None for name in table.columns])
+        for row in invented.rows:
+            sheet.append(_typed(table, row))
+        for cell in (cell for row in sheet.iter_rows() for cell in row if cell.data_type == "f"):
+            cell.data_type = "s"
+    book.save(stream := io.BytesIO())
+    return stream.getvalue()
+
+
+def _typed(table: Table, row: list[str]) -> list[object]:
+    types = table.types + [str] * len(row)
+    return [(cell or None) if kind is str else _value(cell) for cell, kind in zip(row, types, strict=False)]
+
+
+def _value(cell: str) -> object:
+    for read in (int, float, datetime.fromisoformat, {"True": True, "False": False, "": None}.__getitem__):
+        with suppress(ValueError, KeyError):
+            return read(cell)
+    return cell

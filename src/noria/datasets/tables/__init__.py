@@ -1,0 +1,1 @@
+"""Read the files of a data set into cells, in bounded memory."""

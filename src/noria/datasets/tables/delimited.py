@@ -1,0 +1,151 @@
+"""Read a text as a table: CSV with any separator and encoding, or plain lines."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+import re
+from collections import Counter
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import IO, Final
+
+from noria.datasets.tables.forms import form_of
+from noria.datasets.tables.table import HEAD_ROWS, Block, Layout, Table, find_header, to_block
+
+PIECE: Final = 1 << 17
+"""The characters of one block. Its cells then stay in the processor's cache."""
+LINE_MAX: Final = 1 << 20
+"""A longer record is read in pieces."""
+ASCII: Final = "ASCII"
+LEGACY: Final = "a code page such as cp1252"
+
+_MARKS: Final = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+_SEPARATORS: Final = "\t;|,"
+"""The comma loses a tie, because it may be a decimal mark."""
+_TABLE: Final = re.compile(r"\.(csv|tsv|tab)(\.\w+)?$", re.IGNORECASE)
+
+
+def encoding_of(head: bytes) -> str:
+    """Return the encoding as far as the first bytes show it; empty if they are no text."""
+    if marked := next((name for mark, name in _MARKS.items() if head.startswith(mark)), None):
+        return marked
+    for name, zeros, letters in (("utf-16-le", 1, 0), ("utf-16-be", 0, 1)):
+        if 0 not in head[letters:64:2] and head[zeros:64:2].count(0) > len(head[:64]) // 3:
+            return name
+    return "" if len(re.findall(rb"[\0-\x08\x0e-\x19]", head)) * 50 > len(head) else ASCII
+
+
+def read_pieces(stream: IO[bytes], layout: Layout) -> Iterator[str]:
+    """Yield a text in pieces of whole records with plain line feeds, and note its encoding and line end."""
+    is_narrow = layout.encoding in (ASCII, "utf-8-sig")
+    with io.TextIOWrapper(stream, "latin-1" if is_narrow else layout.encoding, "replace") as text:
+        while piece := text.read(PIECE):
+            parts = [piece, text.readline(LINE_MAX)]
+            quotes = piece.count('"') + parts[1].count('"')
+            size = len(parts[1])
+            while quotes % 2 and size < LINE_MAX and parts[-1]:
+                parts.append(text.readline(LINE_MAX))
+                quotes += parts[-1].count('"')
+                size += len(parts[-1])
+            piece = "".join(parts)
+            if isinstance(text.newlines, str):
+                layout.line_end = text.newlines
+            if is_narrow and not piece.isascii():
+                piece = _decode(piece.encode("latin-1"), layout, is_cut=size >= LINE_MAX)
+            yield piece
+
+
+def _decode(data: bytes, layout: Layout, *, is_cut: bool) -> str:
+    try:
+        # The edge of a piece may lie inside a character.
+        whole = data.lstrip(bytes(range(0x80, 0xC0))) if layout.encoding.startswith("utf-8") else data
+        text = codecs.getincrementaldecoder("utf-8-sig")().decode(whole, final=not is_cut)
+    except UnicodeDecodeError:
+        layout.encoding = LEGACY
+        return data.decode("cp1252", "surrogateescape")
+    if layout.encoding == ASCII:
+        layout.encoding = "utf-8"
+    return text
+
+
+def read_delimited(name: str, pieces: Iterator[str], layout: Layout) -> Table:
+    """Return the table in a text. `name` is the file's."""
+    pieces = (piece.removesuffix("\n") + "\n" for piece in pieces)
+    first = next(pieces)
+    layout.separator = _separator(first)
+    lines = io.StringIO(first)
+    head = list(islice(_rows(lines, layout.separator), HEAD_ROWS))
+    table = find_header("", head, layout, may_have_header=bool(layout.separator or _TABLE.search(name)))
+    lines.seek(0)
+    rows = _rows(lines, layout.separator)
+    for _ in range(table.first_line - 1):
+        next(rows)
+    rest = filter(None, chain([lines.read()], pieces))
+    table.blocks = (_block(piece, layout.separator, len(table.columns)) for piece in rest)
+    return table
+
+
+def _rows(lines: io.StringIO, separator: str) -> Iterator[list[str]]:
+    if not separator:
+        return ([_unquoted(line[:-1])] for line in lines)
+    csv.field_size_limit(max(csv.field_size_limit(), 4 * LINE_MAX))
+    if separator == " ":
+        return csv.reader(map(str.strip, lines), delimiter=" ", skipinitialspace=True)
+    return csv.reader(lines, delimiter=separator)
+
+
+def _unquoted(line: str) -> str:
+    return line[1:-1] if len(line) > 1 and line[0] == line[-1] == '"' else line
+
+
+def _separator(text: str) -> str:
+    """Return the separator that gives most rows the same number of cells; empty for plain lines."""
+    best = ""
+    best_count = 0
+    for separator in filter(text.__contains__, _SEPARATORS + " "):
+        rows = [row for row in islice(_rows(io.StringIO(text), separator), HEAD_ROWS) if any(row)]
+        widths = Counter(len(row) for row in rows)
+        count = max((count for width, count in widths.items() if width > 1), default=0)
+        if separator == " " and (best or not _has_numbers(rows[1:])):
+            continue
+        is_usual = 2 * widths[1] <= len(rows)
+        if count > best_count and is_usual and (separator != " " or count >= len(rows) - 1):
+            best = separator
+            best_count = count
+    return best
+
+
+def _has_numbers(rows: list[list[str]]) -> bool:
+    """Return whether several columns of words are numeric. One may be part of a label, as in ``Ward 7``."""
+    kinds = [form_of(cells).kind for cells in zip(*rows, strict=False)]
+    return kinds.count("number") > 1
+
+
+def _block(piece: str, separator: str, width: int) -> Block:
+    """Split records into columns. Splitting the whole text is three times as fast as `csv`."""
+    if separator.strip(" ") and (plain := _without_quotes(piece, separator)) is not None:
+        rows = plain.count("\n")
+        cells = plain.replace("\n", f"{separator}\n{separator}").split(separator)
+        cells.pop()
+        if len(cells) == rows * (width + 1) and cells[width :: width + 1].count("\n") == rows:
+            return [cells[column :: width + 1] for column in range(width)]
+    return to_block(_rows(io.StringIO(piece), separator), width)
+
+
+def _without_quotes(piece: str, separator: str) -> str | None:
+    """Remove the quotes around cells; None if one of them is needed."""
+    if '"' not in piece:
+        return piece
+    parts = piece.split('"')
+    inside = "".join(parts[1::2])
+    openings = piece.count(separator + '"') + piece.count('\n"') + piece.startswith('"')
+    if separator in inside or "\n" in inside or 2 * openings + 1 != len(parts):
+        return None
+    return "".join(parts)
