@@ -1,0 +1,67 @@
+"""Decide whether a result must wait for review, and say why."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from noria.datasets.disclosure import counts, subsets, values
+from noria.datasets.disclosure.contents import read_contents
+from noria.datasets.disclosure.evidence import Evidence
+from noria.datasets.disclosure.question import read_question
+from noria.datasets.errors import DataError
+from noria.work.results.decode import printable
+
+REASONS_MAX: Final = 5
+
+_RULES: Final = (
+    values.find_rare_texts,
+    values.find_rare_dates,
+    values.find_rare_labels,
+    subsets.find_small_groups,
+    subsets.find_small_ranges,
+    values.find_rare_numbers,
+    counts.find_small_counts,
+    counts.find_small_rests,
+    counts.find_small_shares,
+)
+
+
+def find_risks(
+    result: bytes, data: Path, smallest_group: int, *, arguments: Mapping[str, Any], script: bytes
+) -> list[str]:
+    """Return why a result may describe fewer than `smallest_group` records, or nothing if it seems harmless.
+
+    This reads all of the data once, in bounded memory. What cannot be checked is a reason too.
+
+    Parameters
+    ----------
+    result
+        The JSON that `script` has returned for these `arguments`.
+    data
+        The file or folder of the records.
+
+    Returns
+    -------
+    list of str
+        A few printable lines. They quote records, so only the owner may see them.
+    """
+    if smallest_group <= 1:
+        return []
+    try:
+        contents = read_contents(result)
+    except (ValueError, RecursionError) as error:
+        return [printable(f"the result cannot be checked: {error}")]
+    try:
+        evidence = Evidence(contents, read_question(script, arguments), data, smallest_group)
+    except (DataError, OSError) as error:
+        return [printable(f"the result cannot be compared with the data: {error}")]
+    reasons: dict[str, str] = {}
+    for rule in _RULES:
+        for risk in rule(evidence):
+            reasons.setdefault(str(risk.place), risk.reason)
+    lines = [f"{place}: {reason}" for place, reason in list(reasons.items())[:REASONS_MAX]]
+    if more := len(reasons) - len(lines):
+        lines.append(f"and {more} more {'places' if more > 1 else 'place'} in the result")
+    return lines

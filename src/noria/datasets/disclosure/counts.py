@@ -1,0 +1,156 @@
+"""Find small counts in a result, also behind a share or as the rest of a total."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from fractions import Fraction
+from typing import Final
+
+from noria.datasets.disclosure.contents import Figure, Path
+from noria.datasets.disclosure.evidence import Evidence, Risk
+from noria.datasets.disclosure.phrases import split_words
+from noria.datasets.disclosure.roles import Role
+
+TOTALS_MAX: Final = 20
+"""The counts near a share that are tried as its denominator."""
+
+_TOTALS: Final = frozenset({"total", "all", "overall"})
+_SIZES: Final = frozenset(
+    ["n", "num", "number", "of", "count", "size", "nobs", "patients", "people", "persons", "records", "rows"]
+)
+
+
+def find_small_counts(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the whole numbers below the smallest group, unless they are something else."""
+    runs = {
+        series for (series, is_label), figures in evidence.series.items() if not is_label and _is_run(figures)
+    }
+    for figure in evidence.statements:
+        is_rank = figure.place.series in runs and not evidence.named_roles(figure)
+        if evidence.is_small(figure.value) and not is_rank and evidence.may_count(figure):
+            yield Risk(figure.place, f"{figure.text} may count fewer than {evidence.smallest_group} records")
+
+
+def _is_run(figures: list[Figure]) -> bool:
+    """Return whether a list numbers something: 1, 2, 3, 4 and so on."""
+    values = [
+        figure.value
+        for figure in figures
+        if figure.place.path[-1:] and isinstance(figure.place.path[-1], int)
+    ]
+    return len(values) > 3 and values in (list(range(len(values))), list(range(1, len(values) + 1)))
+
+
+def _find_counts(evidence: Evidence) -> dict[Path, list[Figure]]:
+    """Return the large counts by the list or dictionary in which they stand."""
+    found = defaultdict(list)
+    for figure in evidence.statements:
+        is_exact = figure.text.isdigit() or evidence.roles(figure) == Role.COUNT
+        if (
+            is_exact
+            and evidence.smallest_group <= figure.value <= evidence.rows
+            and evidence.may_count(figure)
+        ):
+            found[figure.place.path[:-1]].append(figure)
+    return found
+
+
+def _says_total(evidence: Evidence, figure: Figure) -> bool:
+    words = split_words(figure.place.names[-1]) if figure.place.names else []
+    return figure.value in evidence.census.rows or not _TOTALS.isdisjoint(words)
+
+
+def _may_be_total(evidence: Evidence, figure: Figure) -> bool:
+    words = split_words(figure.place.names[-1]) if figure.place.names else []
+    return _says_total(evidence, figure) or (bool(words) and _SIZES.issuperset(words))
+
+
+def find_small_rests(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the totals that exceed a count beside or below them, or a sum of such counts, by a few."""
+    counts = _find_counts(evidence)
+    parts: dict[Path, set[float]] = defaultdict(set)
+    sums: dict[Path, float] = defaultdict(float)
+    for home, figures in counts.items():
+        for figure in figures:
+            for depth in range(len(home) + 1):
+                parts[home[:depth]].add(figure.value)
+            sums[home] += figure.value
+            if figure.place.series != home:
+                sums[figure.place.series] += figure.value
+    for series, value in sums.items():
+        for depth in range(len(series)):
+            parts[series[:depth]].add(value)
+    # Counts that are all rounded to 5 or 10 do not add up.
+    values = [figure.value for figures in counts.values() for figure in figures]
+    if len(values) > 2 and all(value % 5 == 0 for value in values):
+        return
+    for home, figures in counts.items():
+        for total in (figure for figure in figures if _may_be_total(evidence, figure)):
+            others = {sums[home] - total.value} if _says_total(evidence, total) else set()
+            for part in others | parts[home]:
+                if part and evidence.is_small(rest := total.value - part):
+                    yield Risk(total.place, f"the total {total.text} less {part:.0f} leaves only {rest:.0f}")
+
+
+def find_small_shares(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the shares, percentages and rates that stand for a few records, or for all but a few."""
+    counts = _find_counts(evidence)
+    wholes = _find_distributions(evidence)
+    for figure in evidence.statements:
+        roles = evidence.roles(figure)
+        if roles and not roles & (Role.SHARE | Role.MEAN):
+            continue
+        named = evidence.named_roles(figure)
+        if not named and figure.text.isdigit() and Role.COUNT in roles:
+            continue
+        path = figure.place.path
+        near = [
+            each for depth in range(len(path), -1, -1) for each in counts.get(path[:depth], ())[:TOTALS_MAX]
+        ]
+        totals = [each.value for each in near if _may_be_total(evidence, each)]
+        if not {path[:-1], figure.place.series} & wholes and "normalize" not in evidence.question.names:
+            labels = evidence.labels(figure.place)
+            groups = evidence.group(labels), evidence.group(labels | evidence.filters)
+            totals += [group.size for group in groups if 0 < group.size < group.enough]
+        scales = [1] if named == Role.MEAN else evidence.scales(figure)
+        for scale in (scale for scale in scales if 0 < figure.value < scale):
+            share = figure.value / scale
+            error = figure.step / scale / 2 + 1e-12
+            bases = [*totals, *filter(None, evidence.census.rows[:TOTALS_MAX]), evidence.rows or 1]
+            # A numerator that is in the result is judged as a count.
+            if any(abs(each.value / base - share) <= error for each in near for base in bases):
+                continue
+            for base in bases:
+                few = min(share, 1 - share) * base
+                is_certain = Role.SHARE in named and scale == scales[-1] and base == evidence.rows
+                # Rounded coefficients and correlations equal some share by chance.
+                is_telling = Role.STATISTIC not in roles or error * base < 0.02
+                if few < evidence.smallest_group - 0.5 and (
+                    is_certain or (is_telling and _fits(share, error, base))
+                ):
+                    yield Risk(figure.place, f"{figure.text} may stand for {few:.0f} of {base:.0f} records")
+
+
+def _fits(share: float, error: float, base: float) -> bool:
+    """Return whether a share is a count out of `base`, or, if it is not rounded, out of fewer."""
+    if 0 < round(share * base) < base and abs(round(share * base) / base - share) <= error:
+        return True
+    fraction = Fraction(share).limit_denominator(int(base))
+    return error < 1e-9 and 0 < fraction < 1 and math.isclose(fraction, share, rel_tol=1e-14)
+
+
+def _find_distributions(evidence: Evidence) -> set[Path]:
+    """Return the series whose numbers add up to 1 or 100, so that each label names a numerator."""
+    series = defaultdict(list)
+    for figure in evidence.statements:
+        for name in {figure.place.path[:-1], figure.place.series}:
+            series[name].append(figure)
+    found = set()
+    for name, figures in series.items():
+        total = sum(figure.value for figure in figures)
+        error = min(figure.step for figure in figures) * len(figures) / 2 + 1e-9
+        if len(figures) > 1 and min(abs(total - 1), abs(total - 100)) <= min(error, total / 20):
+            found.add(name)
+    return found

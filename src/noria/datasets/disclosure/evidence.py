@@ -1,0 +1,273 @@
+"""Join what a result says with what the data holds of it."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from noria.datasets.disclosure.census import Census, Column, Search, take_census
+from noria.datasets.disclosure.contents import Contents, Figure, Place, Text
+from noria.datasets.disclosure.groups import Group, Label
+from noria.datasets.disclosure.phrases import NUMBER, find_phrases, key_of, split_label, split_words, text_key
+from noria.datasets.disclosure.question import Question
+from noria.datasets.disclosure.roles import UNKNOWN, Role, roles_of_name
+from noria.datasets.tables.forms import is_missing
+
+FILTERS_MAX: Final = 16
+SCALES: Final = (100, 1000, 10_000, 100_000)
+"""The bases of percentages and rates."""
+
+
+@dataclass(frozen=True, slots=True)
+class Risk:
+    """A part of a result, and what it tells."""
+
+    place: Place
+    reason: str
+
+
+class Evidence:
+    """A result, its question, and the `census` of its values, which the constructor takes."""
+
+    def __init__(self, contents: Contents, question: Question, data: Path, smallest_group: int) -> None:
+        self.contents = contents
+        self.question = question
+        self.smallest_group = smallest_group
+        self.series = contents.series()
+        self._matches: dict[str, list[tuple[int, int, str]]] = {}
+        self._named: dict[str, list[Column]] = {}
+        self._search = self._plan()
+        self.census: Census = take_census(data, self._search)
+
+    def is_small(self, count: float) -> bool:
+        """Return whether so few records must not be described."""
+        return 0 < count < self.smallest_group
+
+    # Before the census.
+
+    @cached_property
+    def statements(self) -> list[Figure]:
+        """The numbers that the script has computed: no labels, arguments or constants."""
+        return [each for each in self.contents.figures if not (each.is_label or self._is_echo(each))]
+
+    def _is_echo(self, figure: Figure) -> bool:
+        question = self.question
+        if figure.place.path and (str(figure.place.path[-1]), figure.key) in question.echoes:
+            return True
+        if not figure.source or figure.source == figure.text:
+            return False
+        before = figure.source[: figure.span[1]][-80:].split()
+        if figure.source in question.names or text_key(" ".join(before[-2:])) in question.phrases:
+            return "Call" in question.names
+        is_argument = figure.key in map(key_of, question.arguments.values())
+        return is_argument and Role.COUNT not in roles_of_name(figure.place.names[-1], is_whole=True)
+
+    @cached_property
+    def own_numbers(self) -> set[str]:
+        """The keys of the numeric labels that the script has made up, such as bands and months."""
+        question = self.question
+        found = set()
+        for (_, is_label), figures in self.series.items():
+            values = {figure.value for figure in figures}
+            if not is_label:
+                continue
+            are_bands = len(values) > 1 and all(value % 5 == 0 and value <= 1000 for value in values)
+            are_ranks = question.numbers_groups and all(0 <= value <= 60 for value in values)
+            found |= {each.key for each in figures if are_bands or are_ranks or each.key in question.phrases}
+        return found
+
+    @cached_property
+    def filters(self) -> frozenset[Label]:
+        """The values by which the question may select records."""
+        question = self.question
+        found = [
+            (name, key_of(value)) for name, value in question.arguments.items() if isinstance(value, str)
+        ]
+        found += [(each.column, key_of(each.value)) for each in question.conditions if each.sign == "=="]
+        return frozenset(found[:FILTERS_MAX])
+
+    def labels(self, place: Place) -> frozenset[Label]:
+        """Return the values that the records behind this place may share."""
+        labels = {(name, key_of(piece)) for name, text in place.labels for piece in split_label(text)}
+        return frozenset((name, key) for name, key in labels if name or key not in self.own_numbers)
+
+    def scales(self, figure: Figure) -> list[int]:
+        """Return the bases of which a number could be a share, such as 100 for a percentage."""
+        words = {word for name in figure.place.names for word in split_words(name)}
+        if words & {"%", "percent", "percentage", "pct"}:
+            return [1, 100]
+        return [1, *(scale for scale in SCALES if key_of(scale) in self.question.phrases)]
+
+    def _plan(self) -> Search:
+        contents = self.contents
+        question = self.question
+        texts = {each.text for each in contents.texts}
+        phrases = {key for text in texts for _, _, key in find_phrases(text)}
+        names = frozenset(phrases)
+        search = Search(self.smallest_group, lambda name: question.mentions(name) or text_key(name) in names)
+        phrases |= {key for _, key in self.filters if not key.startswith("\0")}
+        # A column of text can hold digits too.
+        phrases |= {each.text for each in contents.figures if each.source and each.text.isdigit()}
+        search.phrases = {key for key in phrases if not is_missing(key)}
+        search.words = {key for key in search.phrases - question.phrases if key.isalpha() and len(key) > 3}
+        search.numbers = {each.value for each in contents.figures}
+        search.numbers |= {float(key[1:]) for _, key in self.filters if key.startswith("\0")}
+        search.needs_ends = bool(search.numbers or contents.flags)
+        search.dates = {each.text[:10] for each in contents.dates}
+        for figure in contents.figures:
+            if 1850 <= figure.value <= 2150 and (figure.is_label or Role.PICK in self._any_roles(figure)):
+                search.dates.add(figure.key)
+        for labels, enough in self._list_groups():
+            search.groups.watch(labels, enough)
+        return search
+
+    def _any_roles(self, figure: Figure) -> Role:
+        """Return the roles that `roles` could give, whatever the columns are called."""
+        roles = self.question.roles or ~UNKNOWN
+        for name in figure.place.names:
+            roles |= roles_of_name(name, is_whole=False)
+        return roles
+
+    def _list_groups(self) -> Iterator[tuple[frozenset[Label], float]]:
+        for label in self.filters:
+            yield frozenset([label]), self.smallest_group
+        for place in self.contents.flags:
+            yield self.labels(place), self.smallest_group
+            yield self.labels(place) | self.filters, self.smallest_group
+        for figure in self.statements:
+            if figure.text == "0":
+                continue
+            roles = self._any_roles(figure)
+            labels = self.labels(figure.place)
+            enough = float(self.smallest_group)
+            shares = [figure.value / scale for scale in self.scales(figure) if 0 < figure.value / scale < 1]
+            if shares and roles & (Role.SHARE | Role.MEAN):
+                enough /= min(shares[0], 1 - shares[0])
+            yield labels, enough
+            yield labels | self.filters, enough
+            if roles & (Role.PICK | Role.MEAN):
+                yield labels | {("", figure.key)}, self.smallest_group
+
+    # After the census.
+
+    def group(self, labels: frozenset[Label]) -> Group:
+        """Return the records with these labels, if they were counted, or else an empty group."""
+        return self._search.groups.groups.get(labels) or Group(0)
+
+    @cached_property
+    def _holders(self) -> dict[str, list[Column]]:
+        found = defaultdict(list)
+        for column in self.census.columns.values():
+            for key in +column.counts:
+                found[key].append(column)
+        return found
+
+    @cached_property
+    def column_keys(self) -> dict[str, Column]:
+        """The columns by the keys of their names."""
+        return {text_key(name): column for name, column in self.census.columns.items()}
+
+    @cached_property
+    def rows(self) -> int:
+        """The rows of all tables."""
+        return sum(self.census.rows)
+
+    def commonest(self, key: str) -> Column | None:
+        """Return the column with the most records of a value, preferring those that the question uses."""
+        return max(
+            self._holders.get(key, ()), key=lambda each: (each.is_used, each.counts[key]), default=None
+        )
+
+    def matches(self, text: str) -> list[tuple[int, int, str]]:
+        """Return the phrases of a text that are cells or columns, and no part of a longer one."""
+        if text not in self._matches:
+            found = [
+                each for each in find_phrases(text) if each[2] in self._holders or each[2] in self.column_keys
+            ]
+            longest = self._matches.setdefault(text, [])
+            for match in sorted(found, key=lambda each: (each[0], -each[1], each[2])):
+                if not longest or match[1] > longest[-1][1]:
+                    longest.append(match)
+        return self._matches[text]
+
+    def is_in_cell(self, figure: Figure) -> bool:
+        """Return whether a number is part of a category or a column's name, as in "Type 2 diabetes"."""
+        start, end = figure.span
+        return any(first <= start and end <= last for first, last, _ in self.matches(figure.source))
+
+    def number_columns(self, place: Place) -> list[Column]:
+        """Return the columns from which a number may come: those that its names mention, or all in use."""
+        for name in reversed(place.names):
+            if name not in self._named:
+                named = (self.column_keys.get(key) for _, _, key in self.matches(name))
+                self._named[name] = [column for column in named if column and column.ends]
+            if self._named[name]:
+                return self._named[name]
+        return self._number_columns
+
+    @cached_property
+    def _number_columns(self) -> list[Column]:
+        return [column for column in self.census.columns.values() if column.ends]
+
+    def _own_words(self, name: str) -> str | None:
+        """Return a name without its categories and columns, or None if nothing else is in it."""
+        if NUMBER.fullmatch(name):
+            return None
+        matches = self.matches(name)
+        for start, end, key in reversed(matches):
+            column = self.commonest(key)
+            if key in self.column_keys or (column and column.is_used):
+                name = f"{name[:start]} {name[end:]}"
+        return name if any(map(str.isalnum, name)) or not matches else None
+
+    def named_roles(self, item: Figure | Text) -> Role:
+        """Return the roles that the nearest telling name gives."""
+        names = [words for name in item.place.names if (words := self._own_words(name)) is not None]
+        is_whole = isinstance(item, Figure) and item.value.is_integer()
+        if isinstance(item, Figure) and item.text.isdigit() and Role.COUNT in self.question.roles:
+            # The counts behind a statistic often stand somewhere below its name.
+            names = names[-1:]
+        return next(
+            filter(None, (roles_of_name(name, is_whole=is_whole) for name in reversed(names))), UNKNOWN
+        )
+
+    def roles(self, figure: Figure) -> Role:
+        """Return what a number may be. `UNKNOWN` may be anything."""
+        roles = self.named_roles(figure)
+        if not roles:
+            roles = self.question.roles
+            return roles if self._looks_counted(figure) else roles & ~Role.COUNT
+        if roles == Role.PICK and self._own_words(figure.place.names[-1]) is None and figure.text.isdigit():
+            # The commonest diagnoses, or the oldest patient of each sex.
+            return roles | self.question.roles & Role.COUNT
+        return roles
+
+    def may_count(self, figure: Figure) -> bool:
+        """Return whether a number may be a count of records."""
+        roles = self.roles(figure)
+        is_possible = figure.value.is_integer() and figure.value >= 0 and not self.is_in_cell(figure)
+        return is_possible and (Role.COUNT in roles if roles else self._looks_counted(figure))
+
+    def _looks_counted(self, figure: Figure) -> bool:
+        if not figure.value.is_integer():
+            return False
+        if figure.text.isdigit():
+            return True
+        # A mean of 5.0 beside one of 5.2, or the diagonal of a table of correlations.
+        if figure.value == 1 and not self.question.names.isdisjoint(("corr", "corrcoef")):
+            return False
+        return math.frexp(figure.value)[1] not in self._fraction_sizes[figure.place.series]
+
+    @cached_property
+    def _fraction_sizes(self) -> dict[tuple[str | int, ...], set[int]]:
+        """The binary exponents near those of the fractions in each series."""
+        found: dict[tuple[str | int, ...], set[int]] = defaultdict(set)
+        for figure in self.statements:
+            if not figure.value.is_integer():
+                found[figure.place.series] |= {math.frexp(figure.value * near)[1] for near in (0.8, 1, 1.25)}
+        return found

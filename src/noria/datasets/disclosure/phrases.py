@@ -1,0 +1,66 @@
+"""Find the parts of a text that could be cells, and spell each value in one way, its key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+ATOMS_MAX: Final = 8
+"""A longer phrase is found only as a whole line, or between quotes or separators."""
+
+NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
+
+_ATOM: Final = re.compile(r"[^\W_]+|[^\s_]")
+_FIELDS: Final = tuple(
+    map(re.compile, (r".+", r"(?<=')[^']+(?=')", r'(?<=")[^"]+(?=")', r"[^,;|\t\n]+", r"\S+(?: \S+)*"))
+)
+_PIECE: Final = re.compile(r"\[T\.|[][(),'\"|/_=:;]| - ")
+_WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|%")
+
+
+def text_key(text: str) -> str:
+    """Ignore case and padding."""
+    return text.strip().casefold()
+
+
+def number_key(value: float) -> str:
+    """Spell 3, 3.0 and 03 alike, and unlike any text."""
+    return f"\0{value + 0.0!r}"
+
+
+def key_of(value: object) -> str:
+    """Return the key of a label or an argument."""
+    text = str(value)
+    return number_key(float(text)) if NUMBER.fullmatch(text) else text_key(text)
+
+
+def find_phrases(text: str) -> Iterator[tuple[int, int, str]]:
+    """Yield the start, end and key of each part of a text, such as ``e75.2`` in ``C(code)[T.E75.2]``."""
+    atoms = [atom.span() for atom in _ATOM.finditer(text)]
+    spans = {(0, len(text))}
+    spans.update(field.span() for pattern in _FIELDS for field in pattern.finditer(text))
+    for index, (start, _) in enumerate(atoms):
+        spans.update((start, end) for _, end in atoms[index : index + ATOMS_MAX])
+    for start, end in spans:
+        key = text_key(text[start:end])
+        # The C and T of a formula, and the n of "n=3".
+        is_syntax = len(key) == 1 and text[end : end + 1] in ("(", ".", "=")
+        if is_syntax or NUMBER.fullmatch(key) or not any(map(str.isalnum, key)):
+            continue
+        yield start, end, key
+        if "_" in key:
+            yield start, end, key.replace("_", ".")
+            yield start, end, key.replace("_", " ")
+
+
+def split_label(text: str) -> list[str]:
+    """Return a label and the categories that it may join, as in ``['F', 3]`` or ``F|North``."""
+    pieces = [piece.strip() for piece in _PIECE.split(text) if piece.strip()]
+    has_numbers = "'" in text or "[T." in text
+    return [text, *(piece for piece in pieces if has_numbers or not NUMBER.fullmatch(piece))]
+
+
+def split_words(name: str) -> list[str]:
+    """Return the words of ``meanAge`` or ``mean_age`` in small letters."""
+    return [word.lower() for word in _WORD.findall(name)]

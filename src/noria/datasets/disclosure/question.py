@@ -1,0 +1,177 @@
+"""Read from a script and its arguments what they compute, select and merely repeat. Nothing is run."""
+
+from __future__ import annotations
+
+import ast
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from noria.datasets.disclosure.phrases import find_phrases, key_of, text_key
+from noria.datasets.disclosure.roles import UNKNOWN, Role, roles_of_operations
+
+_ROUNDING: Final = frozenset({"round", "around", "rint", "floor", "ceil", "format", "FormattedValue"})
+_NUMBERING: Final = frozenset(
+    [
+        "month",
+        "quarter",
+        "hour",
+        "dayofweek",
+        "weekday",
+        "isocalendar",
+        "enumerate",
+        "range",
+        "cut",
+        "qcut",
+        "digitize",
+        "labels_",
+        "fit_predict",
+        "FloorDiv",
+    ]
+)
+_QUERY: Final = re.compile(r"(\w+)\s*(==|[<>]=?)\s*(?:(-?\d+(?:\.\d+)?)|@(\w+)|'([^']*)'|\"([^\"]*)\")")
+_SIGNS: Final = {ast.Eq: "==", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
+_MIRROR: Final = str.maketrans("<>", "><")
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A comparison of a column with a known value, such as ``age >= 95``."""
+
+    column: str
+    sign: str
+    value: str | float
+
+
+@dataclass(slots=True)
+class Question:
+    """A script with its arguments.
+
+    Attributes
+    ----------
+    names
+        The script's identifiers, operators and texts, and the arguments' values.
+    phrases
+        The keys of the parts of those texts, and of the script's numbers.
+    echoes
+        The labels under which the script returns a constant or an argument, each with that value's key.
+    """
+
+    arguments: Mapping[str, Any]
+    names: set[str] = field(default_factory=set)
+    phrases: set[str] = field(default_factory=set)
+    echoes: set[tuple[str, str]] = field(default_factory=set)
+    conditions: list[Condition] = field(default_factory=list)
+    roles: Role = UNKNOWN
+
+    @property
+    def rounds(self) -> bool:
+        """Whether the script may round its numbers."""
+        return not _ROUNDING.isdisjoint(self.names)
+
+    @property
+    def numbers_groups(self) -> bool:
+        """Whether a label such as 7 may be the script's own number for a month, a band or a cluster."""
+        return not _NUMBERING.isdisjoint(self.names)
+
+    def mentions(self, column: str) -> bool:
+        """Return whether the script or an argument names a column."""
+        return column in self.names or text_key(column) in self.phrases
+
+
+def read_question(script: bytes, arguments: Mapping[str, Any]) -> Question:
+    """Collect the hints. A script that cannot be parsed gives none, which makes the check stricter."""
+    question = Question(arguments)
+    for name, value in arguments.items():
+        question.echoes.add((name, key_of(value)))
+        _note_constant(question, value)
+    try:
+        nodes = list(ast.walk(ast.parse(script)))
+    except (SyntaxError, ValueError, RecursionError, MemoryError):
+        return question
+    known = _find_constants(nodes) | dict(arguments)
+    comments = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        question.names.add(type(node).__name__)
+        match node:
+            case ast.Name(id=name) | ast.Attribute(attr=name) | ast.keyword(arg=str(name)):
+                question.names.add(name)
+            case ast.Constant() if node not in comments:
+                _note_constant(question, node.value)
+            case ast.Dict():
+                _note_echoes(question, node, known)
+            case ast.Compare():
+                _note_comparison(question, node, known)
+            case ast.Call(func=ast.Attribute(attr="query"), args=[ast.Constant(value=str(query)), *_]):
+                _note_query(question, query, known)
+    question.roles = roles_of_operations(question.names)
+    return question
+
+
+def _find_constants(nodes: list[ast.AST]) -> dict[str, Any]:
+    """Return the variables that get a constant, and never another value."""
+    found: dict[str, Any] = {}
+    stores: list[str] = []
+    for node in nodes:
+        match node:
+            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=value)):
+                found[name] = value
+            case ast.Name(id=name, ctx=ast.Store()):
+                stores.append(name)
+    return {name: value for name, value in found.items() if stores.count(name) == 1}
+
+
+def _note_constant(question: Question, value: object) -> None:
+    if isinstance(value, str):
+        question.names.add(value)
+        question.phrases.update(key for _, _, key in find_phrases(value[:1000]))
+    if isinstance(value, str | int | float):
+        question.phrases.add(key_of(value))
+
+
+def _value(node: ast.expr, known: Mapping[str, Any]) -> Any:
+    if isinstance(node, ast.Name):
+        return known.get(node.id)
+    return node.value if isinstance(node, ast.Constant) else None
+
+
+def _note_echoes(question: Question, node: ast.Dict, known: Mapping[str, Any]) -> None:
+    # A dictionary of nothing but literals is a counter's start, or a table of the data's own figures.
+    if all(isinstance(item, ast.Constant) for item in node.values):
+        return
+    for label, item in zip(node.keys, node.values, strict=True):
+        starts_count = isinstance(item, ast.Constant) and item.value == 1
+        if isinstance(label, ast.Constant) and not starts_count:
+            question.echoes.add((str(label.value), key_of(_value(item, known))))
+
+
+def _column(node: ast.expr) -> str | None:
+    """Return the column in ``table.age``, ``row["age"]`` or ``int(row["age"])``."""
+    match node:
+        case ast.Attribute(attr=name) | ast.Subscript(slice=ast.Constant(value=str(name))):
+            return name
+        case ast.Call(func=ast.Name(id="int" | "float"), args=[inner]):
+            return _column(inner)
+    return None
+
+
+def _note_comparison(question: Question, node: ast.Compare, known: Mapping[str, Any]) -> None:
+    sides = [node.left, *node.comparators]
+    for left, operator, right in zip(sides, node.ops, sides[1:], strict=False):
+        if sign := _SIGNS.get(type(operator)):
+            _note_condition(question, _column(left), sign, _value(right, known))
+            _note_condition(question, _column(right), sign.translate(_MIRROR), _value(left, known))
+
+
+def _note_query(question: Question, query: str, known: Mapping[str, Any]) -> None:
+    for column, sign, number, variable, single, double in _QUERY.findall(query):
+        value = float(number) if number else known.get(variable, single or double)
+        _note_condition(question, column, sign, value)
+
+
+def _note_condition(question: Question, column: str | None, sign: str, value: object) -> None:
+    is_number = isinstance(value, int | float) and -math.inf < value < math.inf
+    if column and isinstance(value, str | int | float) and (is_number or sign == "=="):
+        question.conditions.append(Condition(column, sign, value))

@@ -1,0 +1,109 @@
+"""Find figures that describe a few records: those with some labels, in a band, or beyond a threshold."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final
+
+from noria.datasets.disclosure.census import Column
+from noria.datasets.disclosure.contents import Place, quote
+from noria.datasets.disclosure.evidence import Evidence, Risk
+from noria.datasets.disclosure.phrases import NUMBER, key_of
+from noria.datasets.disclosure.values import records
+
+_N: Final = r"(\d{1,15}(?:\.\d+)?)"
+_BAND: Final = re.compile(rf"([(\[]){_N}, (?:{_N}|inf)([)\]])|{_N} ?[-–] ?{_N}")
+_OPEN_BAND: Final = re.compile(rf"([<>]=?) ?{_N}|{_N}\+")
+
+Range = tuple[float, float]
+
+
+def _list_places(evidence: Evidence) -> list[Place]:
+    """Return the places that say something. A count of 0 often replaces a small one."""
+    return [figure.place for figure in evidence.statements if figure.text != "0"] + evidence.contents.flags
+
+
+def find_small_groups(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the figures whose labels, with the values that the question selects, only a few records have."""
+    places = _list_places(evidence)
+    selections = [(Place(), frozenset([label])) for label in sorted(evidence.filters) if places]
+    for place in places:
+        selections += [(place, evidence.labels(place)), (place, evidence.labels(place) | evidence.filters)]
+    for place, labels in selections:
+        group = evidence.group(labels)
+        if evidence.is_small(group.size):
+            values = " and ".join(
+                sorted({quote(key.lstrip("\0").removesuffix(".0")) for _, key in group.found})
+            )
+            yield Risk(place, f"it may describe the {records(group.size)} with {values}")
+
+
+def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the thresholds and bands at the end of a column that hold only a few records."""
+    places = _list_places(evidence)
+    for each in evidence.question.conditions if places else ():
+        column = evidence.census.columns.get(each.column)
+        if column and each.sign != "==" and not isinstance(each.value, str):
+            count = column.count_ends(*_beyond(each.sign, each.value))
+            if evidence.is_small(count):
+                selection = f"{quote(each.column)} {each.sign} {each.value}"
+                yield Risk(Place(), f"it may describe the {records(count)} with {selection}")
+    bands = _find_bands(evidence)
+    if len(bands) < 2:
+        return
+    first = min(bands.values())
+    last = max(bands.values())
+    columns = [column for column in evidence.census.columns.values() if _spans(column, first, last)]
+    for place in places:
+        for _, label in place.labels:
+            if label not in bands:
+                continue
+            # Only the ends of a column are known, so one side of a band must be opened.
+            low, high = bands[label]
+            counts = [
+                min(each.count_ends(low, math.inf), each.count_ends(-math.inf, high)) for each in columns
+            ]
+            if counts and all(map(evidence.is_small, counts)):
+                yield Risk(place, f"the band {quote(label)} may hold only {records(max(counts))}")
+
+
+def _beyond(sign: str, value: float) -> Range:
+    if sign.startswith(">"):
+        return value if "=" in sign else math.nextafter(value, math.inf), math.inf
+    return -math.inf, value if "=" in sign else math.nextafter(value, -math.inf)
+
+
+def _spans(column: Column, first: Range, last: Range) -> bool:
+    """Return whether a column's values reach beyond one band, and not beyond all."""
+    if not column.ends:
+        return False
+    return first[0] - 1 <= column.ends[0] < last[0] and first[1] < column.ends[-1] <= last[1] + 1
+
+
+def _find_bands(evidence: Evidence) -> dict[str, Range]:
+    labels = {text.text for text in evidence.contents.texts}
+    bands = {label: band for label in labels if (band := _read_band(label))}
+    starts = {
+        figure.value: figure.text
+        for figure in evidence.contents.figures
+        if figure.is_label and figure.value % 5 == 0 and NUMBER.fullmatch(figure.source or figure.text)
+    }
+    if not bands and "FloorDiv" in evidence.question.names:
+        for start, end in pairwise([*sorted(starts), math.inf]):
+            if key_of(starts[start]) in evidence.own_numbers:
+                bands[starts[start]] = start, math.nextafter(end, -math.inf)
+    return bands
+
+
+def _read_band(label: str) -> Range | None:
+    """Read ``(90, 110]``, ``90-99``, ``90+`` or ``>=90``."""
+    if found := _OPEN_BAND.fullmatch(label):
+        return _beyond(found[1] or ">=", float(found[2] or found[3]))
+    if not (found := _BAND.fullmatch(label)):
+        return None
+    low, _ = _beyond(">" if found[1] == "(" else ">=", float(found[2] or found[5]))
+    _, high = _beyond("<" if found[4] == ")" else "<=", float(found[3] or found[6] or "inf"))
+    return (low, high) if low <= high else None

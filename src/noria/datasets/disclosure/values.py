@@ -1,0 +1,155 @@
+"""Find the texts, numbers and dates in a result that only a few records have."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import date, timedelta
+
+from noria.datasets.disclosure.census import Column
+from noria.datasets.disclosure.contents import Figure, Text, quote
+from noria.datasets.disclosure.evidence import Evidence, Risk
+from noria.datasets.disclosure.phrases import key_of, text_key
+from noria.datasets.disclosure.roles import Role
+
+
+def records(count: int) -> str:
+    """Write a number of records."""
+    return f"{count} record{'s' * (count != 1)}"
+
+
+def _rare_in(shown: str, column: Column, key: str) -> str:
+    return f"{shown} is in only {records(column.counts[key])} of the column {quote(column.name)}"
+
+
+def find_rare_texts(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the keys and texts that contain a rare cell."""
+    question = evidence.question
+    arguments = set(map(key_of, question.arguments.values()))
+    for text in evidence.contents.texts:
+        for start, end, key in evidence.matches(text.text):
+            column = evidence.commonest(key)
+            if column is None or key in evidence.column_keys or key in arguments:
+                continue
+            # The script's word "young" is no patient's surname, unless it reads the surnames.
+            if evidence.is_small(column.counts[key]) and (column.is_used or key not in question.phrases):
+                yield Risk(text.place, _rare_in(quote(text.text[start:end]), column, key))
+
+
+def find_rare_dates(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the days and months that a few records have, and those that a script has picked."""
+    series = defaultdict(list)
+    for text in evidence.contents.dates:
+        series[text.place.series].append(text)
+    for texts in series.values():
+        if _are_periods(texts):
+            continue
+        for text in texts:
+            named = evidence.named_roles(text)
+            roles = named or evidence.question.roles
+            is_picked = Role.PICK in roles and not text.is_label
+            is_central = bool(roles & (Role.MEAN | Role.QUANTILE)) and not (is_picked or text.is_label)
+            if is_central or text.text in map(str, evidence.question.arguments.values()):
+                continue
+            is_literal = text_key(text.text) in evidence.question.phrases
+            key = text.text[:10]
+            column = evidence.commonest(key)
+            if column and evidence.is_small(column.counts[key]):
+                if column.is_used and (is_picked or not is_literal):
+                    yield Risk(text.place, _rare_in(quote(key), column, key))
+            elif is_picked and not is_literal and (column is None or len(text.text) > 10):
+                yield Risk(text.place, f"{quote(text.text)} may be one record's date")
+
+
+def _are_periods(texts: list[Text]) -> bool:
+    """Return whether dates begin or end weeks, months or years."""
+    with suppress(ValueError, OverflowError):
+        days = {date.fromisoformat(text.text[:10]) for text in texts}
+        are_months = all(day.day == 1 for day in days) or all((day + timedelta(1)).day == 1 for day in days)
+        are_weeks = len(days) > 3 and len({day.weekday() for day in days}) == 1
+        return are_weeks or (are_months and len(days) > 1 and all(text.is_label for text in texts))
+    return False
+
+
+def find_rare_labels(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the numbers that name a rare group, such as a postcode, or a band that ends at an extreme."""
+    for figure in evidence.contents.figures:
+        if not figure.is_label or figure.key in evidence.own_numbers or evidence.is_in_cell(figure):
+            continue
+        is_category = figure.source in ("", figure.text) or "[T." in figure.source or "'" in figure.source
+        if is_category or len(figure.text) > 2:
+            for key in (figure.key, figure.text):
+                column = evidence.commonest(key)
+                if column and column.is_used and evidence.is_small(column.counts[key]):
+                    yield Risk(figure.place, _rare_in(figure.text, column, key))
+
+
+def find_rare_numbers(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the numbers that are one record's value: extremes, and means of one."""
+    finest: dict[object, float] = defaultdict(lambda: math.inf)
+    for figure in evidence.statements:
+        finest[figure.place.series] = min(finest[figure.place.series], figure.step)
+    for figure in evidence.statements:
+        if math.isfinite(figure.value) and not evidence.is_in_cell(figure):
+            is_exact = not evidence.question.rounds or finest[figure.place.series] < figure.step / 50
+            if reason := _judge_number(evidence, figure, is_exact=is_exact):
+                yield Risk(figure.place, reason)
+
+
+def _judge_number(evidence: Evidence, figure: Figure, *, is_exact: bool) -> str | None:
+    roles = evidence.roles(figure)
+    names = evidence.question.names
+    columns = evidence.number_columns(figure.place)
+    # A year is counted in columns of dates too.
+    holders = [*columns, *(each for each in evidence.census.columns.values() if not each.ends)]
+    rare = next((column for column in holders if evidence.is_small(column.counts[figure.key])), None)
+    may_count = evidence.may_count(figure) and figure.value <= evidence.rows
+    is_quoted = bool(figure.source) and ("ExceptHandler" in names or f"'{figure.text}'" in figure.source)
+    if is_quoted or (roles == Role.PICK and figure.source):
+        column = evidence.commonest(figure.text)
+        if column and evidence.is_small(column.counts[figure.text]):
+            return _rare_in(figure.text, column, figure.text)
+    is_cell = not roles or Role.PICK in roles or (Role.COUNT in roles and not roles & ~Role.COUNT)
+    is_year = rare is not None and not rare.ends and Role.PICK in roles
+    if rare and (is_quoted or is_year or (is_cell and not may_count)):
+        return _rare_in(figure.text, rare, figure.key)
+    group = evidence.group(evidence.labels(figure.place) | {("", figure.key)})
+    is_alone = ("", figure.key) in group.found and evidence.is_small(group.size)
+    is_mean = Role.MEAN in roles and Role.QUANTILE not in roles and is_exact and not may_count
+    if is_alone and (roles == Role.PICK or is_mean) and any(each.counts[figure.key] for each in columns):
+        return f"{figure.text} is the value of only {records(group.size)} in its group"
+    is_sorted = not evidence.named_roles(figure) and not names.isdisjoint(("sorted", "sort", "sort_values"))
+    is_central = bool(roles & (Role.MEAN | Role.QUANTILE)) and not may_count
+    if (not roles or Role.PICK in roles or is_sorted or is_central) and (
+        reason := _judge_extreme(evidence, figure, columns, is_central=is_central)
+    ):
+        return reason
+    if roles == Role.PICK and figure.key not in evidence.question.phrases:
+        column = evidence.commonest(figure.key)
+        if column is None or column.counts[figure.key] < evidence.smallest_group:
+            return f"{figure.text} may be a minimum, a maximum or another value of one record"
+    return None
+
+
+def _judge_extreme(
+    evidence: Evidence, figure: Figure, columns: list[Column], *, is_central: bool
+) -> str | None:
+    """Say if a number is, or is rounded from, one of the few lowest or highest values of a column."""
+    reasons = []
+    error = figure.step * (0.5 if is_central else 0.999)
+    for column in columns:
+        near = [value for value in column.ends if abs(value - figure.value) <= error]
+        above = column.count_ends(min(near, default=figure.value), math.inf)
+        below = column.count_ends(-math.inf, max(near, default=figure.value))
+        if near and evidence.is_small(min(above, below)):
+            side = "highest" if above < below else "lowest"
+            count = records(min(above, below))
+            reasons.append(
+                f"{figure.text} is a value of the {side} {count} in the column {quote(column.name)}"
+            )
+        elif is_central and min(above, below) >= evidence.smallest_group:
+            # It is more likely this column's mean than another's extreme.
+            return None
+    return reasons[0] if reasons else None
