@@ -7,18 +7,13 @@ import traceback
 from functools import partial
 from typing import Final
 
-from noria.datasets.errors import DataError
+from noria.datasets.disclosure.check import find_risks
 from noria.datasets.owner.database import Database, Stored
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.primitives.daemon_calls import call_in_daemon
 
 CHECK_SECONDS: Final = 1800
 """The largest data set takes minutes. A check that hangs must not hold up all later ones."""
-
-
-def find_risks(*_: object, **__: object) -> list[str]:
-    """Hold every result, because nothing compares it with the records yet."""
-    raise DataError("this build cannot check results")
 
 
 class Checker:
