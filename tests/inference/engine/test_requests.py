@@ -33,6 +33,29 @@ def test_the_template_supplies_the_start_of_a_chat(start, expected):
     assert model.chat_prompt([("user", "Hi")]) == model.text_prompt(expected + TURN)
 
 
+@pytest.mark.parametrize(
+    "text", [r"End with \boxed{}.", r"Use \nabla {{x}}", "If a < b, say 'b' + \"c\"\t%}"]
+)
+def test_a_default_system_message_may_have_any_characters(text):
+    message = f"<|im_start|>system\n{text}<|im_end|>\n"
+    model = weightless(chat_template=f"{{# It's the default. #}}{{{{- {message!r} }}}}{TEMPLATE}")
+    assert model.chat_prompt([("user", "Hi")]) == model.text_prompt(message + TURN)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "<|im_start|>system\n{{ messages[0].content }}<|im_end|>",
+        "<|im_start|>system\n{% if a %}A{% endif %}<|im_end|>",
+        "{{ '<|im_start|>system\n{}<|im_end|>'.format(a) }}",
+        "{{ '<|im_start|>system\nCall <tools></tools><|im_end|>' }}",
+        "{# <|im_start|>system\nOld<|im_end|> #}",
+    ],
+)
+def test_other_system_messages_are_no_default(start):
+    assert weightless(chat_template=start + TEMPLATE).chat_prompt([("user", "Hi")]) == MODEL.text_prompt(TURN)
+
+
 @pytest.mark.parametrize("role", ["system", "developer"])
 def test_a_system_message_replaces_the_default(role):
     model = weightless(chat_template="<|im_start|>system\nBe kind<|im_end|>" + TEMPLATE)

@@ -118,6 +118,59 @@ def test_each_call_needs_one_result_in_any_order(parse):
             results(ids)
 
 
+def functions(names):
+    return [{"type": "function", "function": {"name": name}} for name in names]
+
+
+def allowed(mode, tools):
+    choice = {"type": "allowed_tools", "allowed_tools": {"mode": mode, "tools": tools}}
+    return {"tools": functions("abc"), "tool_choice": choice}
+
+
+@pytest.mark.parametrize("mode", ["auto", "required"])
+def test_allowed_tools_act_like_the_only_tools(parse, monkeypatch, mode):
+    monkeypatch.setattr(LanguageModel, "chat_prompt", lambda _, __, tools, **___: [len(tools)])
+    custom = {"type": "custom", "custom": {"name": "d"}}
+    expected = parse({"tools": functions("ac"), "tool_choice": mode})
+    assert parse(allowed(mode, [*functions("ca"), custom])) == expected
+
+
+def test_allowed_tools_may_be_unusable_unless_a_call_is_required(parse):
+    assert parse(allowed("auto", [])) == parse({})
+    assert parse(allowed("auto", functions("a")) | {"ignore_eos": True}) == parse({"ignore_eos": True})
+    with pytest.raises(InvalidRequest, match="matches no function"):
+        parse(allowed("required", []))
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        allowed("auto", functions("ax")),
+        allowed("auto", [{"type": "function", "name": "a"}]),
+        allowed("sometimes", functions("a")),
+        {"tool_choice": {"type": "allowed_tools", "mode": "auto", "tools": []}},
+    ],
+)
+def test_a_mistake_in_allowed_tools_is_named(parse, body):
+    with pytest.raises(InvalidRequest, match="allowed_tools"):
+        parse(body)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"refusal": "No."},
+        {"content": "", "refusal": "No."},
+        {"content": [{"type": "refusal", "refusal": "No."}]},
+    ],
+)
+def test_an_earlier_refusal_is_the_assistants_text(parse, fields):
+    def after(fields):
+        return parse({"messages": [*BODY["messages"], {"role": "assistant", **fields}, *BODY["messages"]]})
+
+    assert after(fields) == after({"content": "No."})
+
+
 def test_a_model_thinks_when_asked_or_always(parse, monkeypatch):
     monkeypatch.setattr(LanguageModel, "can_think", True)
     monkeypatch.setattr(LanguageModel, "chat_prompt", lambda *_, instruction, thinking: [int(thinking)])

@@ -17,8 +17,12 @@ EMPTY_THOUGHT: Final = "<think>\n\n</think>\n\n"
 
 _OPENING: Final = "<|im_start|>"
 _CLOSING: Final = "<|im_end|>"
-_SYSTEM: Final = re.compile(r"<\|im_start\|>system\n([^<{}]+)<\|im_end\|>")
-_CONCATENATION: Final = re.compile(r"""['"] *[+~]""")
+_SYSTEM: Final = re.compile(r"(?s)<\|im_start\|>system\n((?:(?!<\|).)++)<\|im_end\|>")
+# Jinja's string literals, comments and tags. Each may be left open, so that no search starts over.
+_STRING: Final = r"""(?:'(?:\\.|[^'])*+'?|"(?:\\.|[^"])*+"?)"""
+_TAG: Final = re.compile(rf"(?s)(\{{#(?:(?!#\}}).)*+|\{{[{{%](?:{_STRING}|(?![%}}]\}}).)*+)")
+_LITERAL: Final = re.compile(rf"(?s)({_STRING})(\s*+(?:[.|]\s*+(?:format|replace)\b|%(?!\}})))?")
+_ESCAPES: Final = {r"\n": "\n", r"\r": "\r", r"\t": "\t", r"\'": "'", r"\"": '"', r"\\": "\\"}
 
 # The models were trained on this wording, including the spaces at the ends of lines.
 _QWEN_TOOLS: Final = (
@@ -110,13 +114,31 @@ def recognise(
     template: str, control: Mapping[str, int], bos: int | None, *, extended: bool = False
 ) -> ChatMl | None:
     """Return the variant that a Jinja template describes, or None if the template is not ChatML."""
+    system = _default_system(template)
     template = template.replace("\\n", "\n").replace("\\'", "'").replace('\\"', '"')
     if f"{_OPENING}assistant\n" not in template or not {_OPENING, _CLOSING} <= control.keys():
         return None
-    system = next((text for text in _SYSTEM.findall(template) if not _CONCATENATION.search(text)), None)
     chat = ChatMl(bos if "bos_token" in template else None, control[_OPENING], control[_CLOSING], system)
     if extended and "enable_thinking" in template:
         return msgspec.structs.replace(chat, thinks="optionally")
     if extended and f"{_OPENING}assistant\n<think>" in template:
         return msgspec.structs.replace(chat, thinks="always")
     return chat
+
+
+def _default_system(template: str) -> str | None:
+    """Return a system message that the template spells out, other than one that introduces tools."""
+    found = [each for text in _fixed_texts(template) for each in _SYSTEM.findall(text) if "<tool" not in each]
+    # Of several, one with markup usually belongs to a special mode.
+    return min(found, key=lambda text: any(mark in text for mark in "<{}"), default=None)
+
+
+def _fixed_texts(template: str) -> Iterator[str]:
+    """Yield the texts between a template's tags, and the string literals that it does not fill in."""
+    for index, piece in enumerate(_TAG.split(template)):
+        if index % 2 == 0:
+            yield piece
+        elif not piece.startswith("{#"):
+            for literal, filling in _LITERAL.findall(piece):
+                if not filling:
+                    yield re.sub(r"\\.", lambda escape: _ESCAPES.get(escape[0], escape[0]), literal)

@@ -16,6 +16,7 @@ from noria.inference.engine.errors import InvalidRequest
 class _Part(msgspec.Struct):
     type: str
     text: str | None = None
+    refusal: str | None = None
 
 
 class _Call(msgspec.Struct):
@@ -39,15 +40,30 @@ class MessageField(msgspec.Struct):
 
     role: str
     content: str | list[_Part] | None = None
+    refusal: str | None = None
     tool_calls: list[_Call] | None = None
     tool_call_id: str | None = None
     function_call: dict[str, Any] | None = None
 
 
 class ToolField(msgspec.Struct):
-    """An item of `tools`, or a named `tool_choice`. Other kinds than functions are never called."""
+    """An item of `tools`. Other kinds than functions are never called."""
 
+    type: str = "function"
     function: _Function | None = None
+
+
+class _AllowedTools(msgspec.Struct):
+    mode: Literal["auto", "required"]
+    tools: list[ToolField]
+
+
+class _Selection(msgspec.Struct):
+    """A `tool_choice` that names one function, or lists those that the model may call."""
+
+    type: str = "function"
+    function: _Function | None = None
+    allowed_tools: _AllowedTools | None = None
 
 
 class FormatField(msgspec.Struct):
@@ -58,7 +74,7 @@ class FormatField(msgspec.Struct):
     schema: dict[str, Any] | None = None
 
 
-ToolChoice = Literal["none", "auto", "required"] | ToolField | None
+ToolChoice = Literal["none", "auto", "required"] | _Selection | None
 
 
 def read_messages(fields: Sequence[MessageField]) -> list[Message]:
@@ -92,30 +108,66 @@ def _message(field: MessageField) -> Message:
     )
     if field.function_call or (calls and field.role != "assistant"):
         raise InvalidRequest("messages", "a call is misplaced: put it in the assistant's `tool_calls`")
-    if field.content is None and not calls:
+    refusal = field.refusal if field.role == "assistant" else None
+    if field.content is None and refusal is None and not calls:
         raise InvalidRequest("messages", "a message has no `content`: give it some text")
-    if not isinstance(field.content, list):
-        return Message(field.role, field.content or "", calls)
-    texts = [part.text for part in field.content if part.type == "text" and part.text is not None]
-    if len(texts) < len(field.content):
-        raise InvalidRequest("messages", "the model reads only text: remove images, audio and files")
+    if isinstance(field.content, list):
+        texts = [_text(part) for part in field.content]
+    else:
+        texts = [field.content] if field.content else []
+    if refusal:
+        texts.append(refusal)
     return Message(field.role, "\n".join(texts), calls)
+
+
+def _text(part: _Part) -> str:
+    text = {"text": part.text, "refusal": part.refusal}.get(part.type)
+    if text is None:
+        raise InvalidRequest("messages", "the model reads only text: remove images, audio and files")
+    return text
 
 
 def demands_call(choice: ToolChoice) -> bool:
     """Return whether the model must call a tool."""
-    return choice not in (None, "none", "auto")
+    if isinstance(choice, _Selection):
+        return choice.allowed_tools is None or choice.allowed_tools.mode == "required"
+    return choice == "required"
+
+
+def names_one_call(choice: ToolChoice) -> bool:
+    """Return whether the model must make exactly one call."""
+    return isinstance(choice, _Selection) and choice.allowed_tools is None
 
 
 def read_tools(fields: Sequence[ToolField], choice: ToolChoice) -> list[Tool]:
-    """Return the tools that the model may call."""
+    """Return the tools that the model may call. It sees no others."""
     functions = [each.function for each in fields if each.function and choice != "none"]
-    if isinstance(choice, ToolField):
-        functions = [each for each in functions if choice.function and each.name == choice.function.name]
+    if isinstance(choice, _Selection):
+        names = _selected_names(choice, {each.name for each in functions})
+        functions = [each for each in functions if each.name in names]
     if demands_call(choice) and not functions:
         raise InvalidRequest("tool_choice", "`tool_choice` matches no function in `tools`: name one of them")
     empty = {"type": "object", "properties": {}, "additionalProperties": False}
     return [Tool(each.name, each.description or "", each.parameters or empty) for each in functions]
+
+
+def _selected_names(choice: _Selection, offered: set[str]) -> set[str]:
+    if choice.allowed_tools is None:
+        if choice.type == "allowed_tools":
+            raise InvalidRequest(
+                "tool_choice", "`tool_choice` lacks `allowed_tools`: put `mode` and `tools` in that object"
+            )
+        return {choice.function.name} if choice.function else set()
+    names = set()
+    for index, tool in enumerate(choice.allowed_tools.tools):
+        if tool.function and tool.function.name in offered:
+            names.add(tool.function.name)
+        elif tool.type == "function":
+            raise InvalidRequest(
+                "tool_choice",
+                f"`allowed_tools.tools[{index}]` matches no function in `tools`: correct its `function.name`",
+            )
+    return names
 
 
 def read_format(field: FormatField | None) -> tuple[dict[str, Any] | None, str]:

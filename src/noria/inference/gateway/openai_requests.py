@@ -20,6 +20,7 @@ from noria.inference.gateway.openai_chat import (
     ToolChoice,
     ToolField,
     demands_call,
+    names_one_call,
     read_format,
     read_messages,
     read_tools,
@@ -114,7 +115,7 @@ def parse_order(
     offered = body.tools or []
     can_call = is_chat and abilities.is_guided and model.tokeniser.settings.ends and not body.ignore_eos
     if not (can_call or demands_call(body.tool_choice)):
-        body.tools = None
+        body.tool_choice = "none"
     try:
         prompts, form = _chat_prompts(body, model) if is_chat else (_text_prompts(body, model), None)
     except RecursionError:
@@ -200,7 +201,7 @@ def _chat_prompts(body: _Body, model: LanguageModel) -> tuple[list[list[int]], A
         model.call_style,
         tools=tools,
         must_call=demands_call(body.tool_choice),
-        parallel=body.parallel_tool_calls is not False and not isinstance(body.tool_choice, ToolField),
+        parallel=body.parallel_tool_calls is not False and not names_one_call(body.tool_choice),
         schema=schema,
         thinking=thinking,
     )
