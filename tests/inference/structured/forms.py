@@ -2,6 +2,8 @@
 
 from collections import defaultdict
 
+import pytest
+
 from noria.inference.engine.automaton import DEPTH_MAX, END, RETURN, START
 from noria.inference.engine.chat import CallStyle
 from noria.inference.structured.errors import InvalidAnswer
@@ -29,6 +31,14 @@ def read(form, *pieces, is_cut=False):
         return None
     calls = [(call.name, call.arguments) for call in deltas[-1].calls]
     return "".join(each.reasoning for each in deltas), "".join(each.content for each in deltas), calls
+
+
+def refusal(form, text, is_cut=False):
+    reader = form.reader()
+    reader.feed(text)
+    with pytest.raises(InvalidAnswer) as caught:
+        reader.finish(is_cut)
+    return caught.value
 
 
 def walks(form, rng, count):

@@ -172,7 +172,7 @@ def test_optional_properties_fit_anywhere(optional):
     ("schema", "good", "bad"),
     [
         ({}, "1e308", "9e308"),
-        ({}, "9" * 300, "9" * 400),
+        ({}, "9" * 80, "9" * 400),
         ({}, "0." + "3" * 50, "NaN"),
         ({}, r'"\ud83d\ude00"', r'"\ud83d"'),
         ({}, '{"a":1,"b":1}', r'{"a":1,"\u0061":1}'),

@@ -191,6 +191,12 @@ class LanguageModel:
         guiding = guidance_fuel(request.guidance, self.tokeniser, known + new) if request.guidance else 0
         return fuel_bound(self.price, request, known, new, text_bytes) + guiding
 
+    def could_write_more(self, request: Request, fuel_max: int) -> bool:
+        """Return whether the context and ``fuel_max`` would allow a higher ``max_tokens``."""
+        tokens = request.max_tokens + 1
+        fuel = self.fuel_bound(request, 0, tokens, tokens * self.tokeniser.token_bytes_max)
+        return len(request.prompt) + tokens <= self.context_max and fuel <= min(fuel_max, FUEL_MAX)
+
     def transcript(self, input: bytes, output: bytes) -> tuple[str, str]:
         """Return the prompt and the answer of a unit with status 0. May also raise `InvalidOutput`.
 

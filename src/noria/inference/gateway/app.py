@@ -130,7 +130,7 @@ class GatewayApp:
         try:
             if order.is_streamed:
                 # The headers wait for the first part, so that an early failure gets its own status.
-                events = reply.events(await choices.next_part())
+                events = reply.events(await reply.next_part())
                 headers = {"content-type": "text/event-stream", "cache-control": "no-cache"}
                 await StreamingResponse(events, headers=headers).stream_response(send)
             else:

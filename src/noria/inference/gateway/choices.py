@@ -17,26 +17,38 @@ class Choices:
 
     def __init__(self) -> None:
         self.completions: list[Completion] = []
-        self._parts: asyncio.Queue[Part | ApiError] = asyncio.Queue()
-        self._ended = 0
+        self._parts: asyncio.Queue[tuple[int, Delta | ApiError | None]] = asyncio.Queue()
+        self._ended: set[int] = set()
 
     def put(self, index: int, part: Delta | ApiError | None) -> None:
         """Take a completion's next part, its failure or its end."""
-        self._parts.put_nowait(part if isinstance(part, ApiError) else (index, part))
+        self._parts.put_nowait((index, part))
 
     async def next_part(self) -> Part | None:
         """Return the next part, or None when all choices have ended. Raise `ApiError` if one fails."""
-        while self._ended < len(self.completions):
-            part = await self._parts.get()
+        while len(self._ended) < len(self.completions):
+            index, part = await self._take()
             if isinstance(part, ApiError):
+                await self._settle()
                 part.is_paid |= any(each.is_paid for each in self.completions)
                 raise part
-            self._ended += part[1] is None
-            if not self.completions[part[0]].is_cancelled:
-                return part
+            if not self.completions[index].is_cancelled:
+                return index, part
         if any(each.is_cancelled for each in self.completions):
             raise ApiError(499, "cancelled", "the client has closed its connection: ask again")
         return None
+
+    async def _take(self) -> tuple[int, Delta | ApiError | None]:
+        index, part = await self._parts.get()
+        if not isinstance(part, Delta):
+            self._ended.add(index)
+        return index, part
+
+    async def _settle(self) -> None:
+        """Wait until the cost is final. A cancelled choice starts no unit, and a stalled one is dropped."""
+        self.cancel()
+        while any(each.is_paid and at not in self._ended for at, each in enumerate(self.completions)):
+            await self._take()
 
     def cancel(self) -> None:
         """Stop all miners."""

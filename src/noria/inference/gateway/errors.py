@@ -1,4 +1,4 @@
-"""The gateway's errors, with their HTTP statuses. No message quotes a prompt or an answer."""
+"""The gateway's errors, with their HTTP statuses. No summary quotes a prompt or an answer."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import logging
 from typing import Any, Final
 
 from noria.inference.engine.errors import InvalidRequest, PromptTooLong
-from noria.inference.structured.errors import InvalidAnswer
 from noria.market.requester.errors import BudgetSpent, JobError
+from noria.primitives.amounts import exact_amount
 
 LOGGER: Final = logging.getLogger("noria.gateway")
 
@@ -16,6 +16,7 @@ class ApiError(Exception):
     """A request has failed. `code` names the cause for programs, and `field` the offending field.
 
     `is_paid` says that miners have charged for the request, so a client that repeats it pays again.
+    `usage` then has the cost. `summary` is the message for the log, and `details` extends the body.
     """
 
     is_paid = False
@@ -23,6 +24,9 @@ class ApiError(Exception):
     def __init__(self, status: int, code: str, message: str, field: str | None = None) -> None:
         super().__init__(message)
         self.status, self.code, self.field = status, code, field
+        self.summary = message
+        self.details: dict[str, Any] = {}
+        self.usage: dict[str, Any] | None = None
 
     def headers(self) -> dict[str, str]:
         """Return the response's headers. By default, OpenAI's clients retry any server error twice."""
@@ -31,7 +35,12 @@ class ApiError(Exception):
     def body(self) -> dict[str, Any]:
         """Return the error in OpenAI's format."""
         kind = "invalid_request_error" if self.status < 500 else "server_error"
-        return {"error": {"message": str(self), "type": kind, "param": self.field, "code": self.code}}
+        error = {"message": str(self), "type": kind, "param": self.field, "code": self.code, **self.details}
+        if self.usage is None:
+            return {"error": error}
+        message = f"{self}. The request cost {exact_amount(int(self.usage['noria']['wei']))}"
+        # OpenAI's clients show their callers only the inner object.
+        return {"error": error | {"message": message, "usage": self.usage}, "usage": self.usage}
 
 
 class OutdatedMiners(ApiError):
@@ -55,10 +64,6 @@ def api_error(error: Exception) -> ApiError:
             return ApiError(400, "context_length_exceeded", str(error), error.field)
         case InvalidRequest():
             return ApiError(400, "invalid_value", str(error), error.field)
-        case InvalidAnswer():
-            failure = ApiError(422, "incomplete_answer" if error.is_cut else "malformed_answer", str(error))
-            failure.is_paid = True
-            return failure
         case BudgetSpent():
             return ApiError(402, "insufficient_quota", str(error))
         case JobError():

@@ -16,9 +16,11 @@ from noria.inference.gateway.choices import Choices
 from noria.inference.gateway.completion import Completion
 from noria.inference.gateway.conversations import Conversations
 from noria.inference.gateway.errors import ApiError, api_error
+from noria.inference.gateway.refusals import refusal
 from noria.inference.gateway.settings import GatewaySettings
 from noria.inference.gateway.standing_job import Abilities, StandingJob
 from noria.inference.models.store import InstalledModel
+from noria.inference.structured.errors import InvalidAnswer
 from noria.inference.structured.form import AnswerForm
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -98,6 +100,9 @@ class Gateway:
         failure, prompt = None, completion.answer.request.prompt
         try:
             await completion.run(self._conversations.take(prompt))
+        except InvalidAnswer as error:
+            failure = refusal(error, completion.answer, self.abilities.fuel_max)
+            choices.cancel()
         except Exception as error:
             failure = api_error(error)
             choices.cancel()
@@ -110,7 +115,7 @@ class Gateway:
                 self._notify(f"saved the receipt of the invalid answer as {path}")
         if completion.signed is not None:
             completion.receipt_file = await self._save(*completion.signed, "{}.json")
-        self._notify(f"a request failed: {failure}" if failure else _summary(completion))
+        self._notify(_summary(completion, failure))
         return failure
 
     async def _save(self, input: bytes, result: VerifiedResult, pattern: str) -> str | None:
@@ -130,11 +135,17 @@ def _end(completion: Completion, task: asyncio.Task[ApiError | None]) -> None:
     completion.end(_stopping() if task.cancelled() else task.result())
 
 
-def _summary(completion: Completion) -> str:
+def _summary(completion: Completion, failure: ApiError | None) -> str:
     answer = completion.answer
+    if failure is None:
+        outcome = "answered:" if answer.finish_reason else "cancelled:"
+    elif failure.is_paid or completion.is_paid:
+        outcome = f"a request failed: {failure.summary}; paid for"
+    else:
+        return f"a request failed: {failure.summary}"
     miners = " and ".join(checksum_address(each.miner) for each in completion.contributions) or "no miner"
     return (
-        f"{'answered' if answer.finish_reason else 'cancelled'}: {len(answer.request.prompt)} + "
+        f"{outcome} {len(answer.request.prompt)} + "
         f"{len(answer.tokens)} tokens from {miners}, {exact_amount(completion.cost)}, "
         + ("checked" if completion.is_checked else "not checked")
     )

@@ -31,10 +31,19 @@ class Reply:
             "system_fingerprint": model_id,
         }
 
+    async def next_part(self) -> Part | None:
+        """Return `Choices.next_part`, and add the usage to the error of a paid request."""
+        try:
+            return await self._choices.next_part()
+        except ApiError as error:
+            if error.is_paid:
+                error.usage = self._usage()
+            raise
+
     async def whole(self) -> dict[str, Any]:
         """Wait for all choices and return the body, or raise `ApiError`."""
         messages: list[dict[str, Any]] = [{"role": "assistant", "content": ""} for _ in self._order.requests]
-        while part := await self._choices.next_part():
+        while part := await self.next_part():
             messages[part[0]] |= self._message(*part)
         choices = [self._choice(index, message, is_last=True) for index, message in enumerate(messages)]
         return {**self._head, "choices": choices, "usage": self._usage()}
@@ -48,7 +57,7 @@ class Reply:
             while part is not None:
                 index, delta = part
                 yield self._chunk(index, self._message(index, delta), is_last=delta is None)
-                part = await self._choices.next_part()
+                part = await self.next_part()
         except ApiError as error:
             yield _event(error.body())
             return

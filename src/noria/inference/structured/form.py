@@ -11,6 +11,7 @@ from noria.inference.engine.automaton import END, MARKER, Automaton
 from noria.inference.engine.chat import CallStyle, Tool
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.structured.reader import BLANKS, THOUGHT_END, THOUGHT_START, Delta, Reader, call_tag
+from noria.inference.structured.runs import with_bounded_digits, without_dead_ends
 from noria.inference.structured.schema import VALIDATION_SECONDS, Schema
 from noria.inference.structured.terms import (
     COMMIT,
@@ -120,9 +121,19 @@ def _compile(
             _with_calls(style, arguments, NOTHING if must_call else content, parallel) if tools else content
         )
         thought = chain(THOUGHT_START, _TEXT, THOUGHT_END, (COMMIT,)) if thinking else ()
-        with suppress(TooComplex, ValueError):
+        try:
             builder.add(chain(thought, answer, _END), Budget(2 * STEPS_MAX), is_start=True)
-            return Automaton(tuple(sorted(builder.edges)), style.marker if tools else None), tools, schema
+        except TooComplex:
+            continue
+        if not (edges := without_dead_ends(builder.edges)):
+            raise InvalidRequest(
+                "tools" if must_call else field,
+                "the schema demands endless nesting: make its recursive field optional",
+            )
+        # If the guest cannot hold both, the schemas matter more than the bound on digits.
+        for candidate in (with_bounded_digits(edges), edges):
+            with suppress(ValueError):
+                return Automaton(tuple(sorted(candidate)), style.marker if tools else None), tools, schema
     raise InvalidRequest("tools", "the tools' names are too long in total: shorten them, or send fewer tools")
 
 

@@ -5,11 +5,16 @@ from typing import Any, Final
 
 import regex
 
-from noria.inference.structured.scalars import CHARACTERS, character, spellings
-from noria.inference.structured.terms import Budget, Term, chain, either, repeat
+from noria.inference.structured.terms import Budget, Term, chain, either, one_of, repeat
 
 LENGTH_MAX: Final = 2000
 UNROLLED_MAX: Final = 10_000
+WIDE: Final = 128
+"""In a term over characters, the symbol for any beyond ASCII. Lower symbols are ASCII codes."""
+LITERALS: Final = WIDE + 2
+"""The first symbol for the characters beyond ASCII that a pattern spells out. The one before it is free."""
+
+_ANYTHING: Final = repeat(one_of(range(WIDE + 1)))
 
 _FOURTH: Final = "(0[48]|[2468][048]|[13579][26])"
 _DATE: Final = (
@@ -70,12 +75,16 @@ def compiled(pattern: str) -> Any:
         raise ValueError("the pattern is invalid") from error
 
 
-def pattern_term(pattern: str, budget: Budget) -> Term:
-    """Match at least the contents of all strings in which a pattern that `compiled` accepts is found."""
+def pattern_term(pattern: str, budget: Budget) -> tuple[Term, list[str]]:
+    """Return a term over characters, and those that have the symbols from `LITERALS` on.
+
+    The term matches at least all strings in which a pattern that `compiled` accepts is found.
+    """
     tokens = _tokens(pattern)[::-1]
     budget.spend(10 * len(tokens) + 200 * len(set(tokens)))
     if "(?" in tokens:
-        return CHARACTERS
+        return _ANYTHING, []
+    literals = sorted({token for token in tokens if len(token) == 1 and not token.isascii()})
 
     def group(margin: Term) -> Term:
         options: list[Term] = []
@@ -97,11 +106,13 @@ def pattern_term(pattern: str, budget: Budget) -> Term:
                 parts = [(), *parts[1:], ()]
             elif token in ("$", r"\Z", r"\z"):
                 after = ()
+            elif token in literals:
+                parts.append(one_of([LITERALS + literals.index(token)]))
             else:
                 budget.spend(10 * len(token))
                 parts.append(_atom(token))
 
-    return group(CHARACTERS)
+    return group(_ANYTHING), literals
 
 
 @lru_cache(1024)
@@ -109,11 +120,11 @@ def _atom(token: str) -> Term:
     if token in (r"\b", r"\B"):
         return ()
     if regex.match(r"\\(?![dDwWsSpPuxfnrtv])\w", token):  # such as a backreference
-        return CHARACTERS
-    if len(token) == 1 and not token.isascii():
-        return either(*(text[1:-1] for text in spellings(token)))
+        return _ANYTHING
     codes = set(map(ord, compiled(token).findall("".join(map(chr, range(128))))))
-    return character(codes, or_wide=bool(regex.search(r"^\.|^\[\^|\\[DWsShpPuUx\d]|[^\0-\x7f]", token)))
+    if regex.search(r"^\.|^\[\^|\\[DWsShpPuUx\d]|[^\0-\x7f]", token):
+        codes.add(WIDE)
+    return one_of(codes)
 
 
 def _tokens(pattern: str) -> list[str]:

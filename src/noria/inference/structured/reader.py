@@ -11,6 +11,8 @@ import regex
 
 from noria.inference.engine.chat import Call, CallStyle
 from noria.inference.structured.errors import InvalidAnswer
+from noria.inference.structured.faults import fault_in_text, fault_in_value
+from noria.inference.structured.runs import STOP
 from noria.inference.structured.schema import VALIDATION_SECONDS, Schema
 
 THOUGHT_START: Final = "<think>"
@@ -66,7 +68,7 @@ class Reader:
         deadline = time.thread_time() + VALIDATION_SECONDS
         try:
             if self._step == self._in_calls:
-                calls = self._calls(deadline)
+                calls = self._calls(deadline, is_cut)
                 last = Delta(self._held, calls=calls)
             else:
                 last = Delta(reasoning=self._held) if self._step == self._in_thought else Delta(self._held)
@@ -75,9 +77,8 @@ class Reader:
                 raise ValueError
             if self._schema and not last.calls:
                 self._held = (self._content + last.content).lstrip(BLANKS)
-                # A number that was cut is valid, but wrong.
-                is_number = self._value(self._schema, deadline)[-1].isdigit()
-                if self._held.strip(BLANKS) or (is_cut and is_number):
+                self._value(self._schema, None, deadline, is_cut)
+                if self._held.strip(BLANKS):
                     raise ValueError
         except ValueError:
             raise InvalidAnswer(is_cut) from None
@@ -131,7 +132,7 @@ class Reader:
             self._held = self._held[found.end() :]
         return found
 
-    def _calls(self, deadline: float) -> tuple[Call, ...]:
+    def _calls(self, deadline: float, is_cut: bool) -> tuple[Call, ...]:
         style, calls = self._style, list[Call]()
         opening, closing, separator = (
             regex.escape(text.strip()) for text in (style.opening, style.closing, style.separator or "")
@@ -143,18 +144,24 @@ class Reader:
             name = json.loads(found[1])
             if not self._held.startswith("{") or (calls and not self._parallel):
                 raise ValueError
-            calls.append(Call(name, self._value(self._tools[name], deadline)))
+            calls.append(Call(name, self._value(self._tools[name], name, deadline, is_cut)))
         if not (calls and self._take("}", closing, r"\Z")):
             raise ValueError
         return tuple(calls)
 
-    def _value(self, schema: Schema, deadline: float) -> str:
-        value, end = _DECODER.raw_decode(self._held)
-        json.dumps(
-            value, ensure_ascii=False, allow_nan=False
-        ).encode()  # refuses infinity and lone surrogates
-        if not schema.accepts(value, deadline):
-            raise ValueError
+    def _value(self, schema: Schema, tool: str | None, deadline: float, is_cut: bool) -> str:
+        try:
+            value, end = _DECODER.raw_decode(self._held)
+            # This refuses infinity and lone surrogates.
+            json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+            # A number that was cut or stopped is valid, but wrong.
+            if self._held[end - 1].isdigit() and (is_cut or self._held.startswith(STOP, end)):
+                raise ValueError
+        except ValueError:
+            fault = fault_in_text(schema, self._held, deadline, is_cut=is_cut)
+            raise InvalidAnswer(is_cut, fault, tool) from None
+        if violation := fault_in_value(schema, value, deadline):
+            raise InvalidAnswer(is_cut, violation, tool)
         text, self._held = self._held[:end], self._held[end:]
         return text
 

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Collection
+from functools import lru_cache
 from typing import Final
 
 from noria.inference.structured.terms import NOTHING, Term, chain, either, one_of, repeat, subroutine
@@ -13,6 +14,7 @@ def _span(low: int, high: int) -> Term:
 
 _DIGIT: Final = one_of(b"0123456789")
 # Bounds are only validated. Under a maximum of 100, a grammar would silently cut 150 to 15.
+# `with_bounded_digits` ends the loops.
 INTEGER: Final = chain(either("", "-"), either("0", chain(one_of(b"123456789"), repeat(_DIGIT))))
 _FRACTION: Final = chain(".", _DIGIT, repeat(_DIGIT))
 _EXPONENT: Final = chain(one_of(b"eE"), either("", "+", "-"), _DIGIT, repeat(_DIGIT))
@@ -38,10 +40,17 @@ CHARACTER: Final = either(one_of(_PLAIN), _SPECIAL)
 CHARACTERS: Final = repeat(CHARACTER)
 
 
-def character(codes: set[int], *, or_wide: bool) -> Term:
+def character(codes: frozenset[int], *, or_wide: bool) -> Term:
     """Match one of these ASCII characters in a string, or optionally any character beyond ASCII."""
-    escapes = (json.dumps(chr(code))[1:-1] for code in codes - _PLAIN)
-    return either(one_of(codes & _PLAIN), subroutine(either(*escapes, _WIDE if or_wide else NOTHING)))
+    if or_wide and len(codes) == 128:
+        return CHARACTER
+    return either(one_of(codes & _PLAIN), _special(codes - _PLAIN, or_wide))
+
+
+@lru_cache(1024)
+def _special(codes: frozenset[int], or_wide: bool) -> Term:
+    escapes = (json.dumps(chr(code))[1:-1] for code in codes)
+    return subroutine(either(*escapes, _WIDE if or_wide else NOTHING))
 
 
 def spellings(value: object) -> set[str]:

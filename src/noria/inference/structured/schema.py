@@ -40,6 +40,8 @@ class Schema:
         """The keywords that are malformed or unsupported."""
         self.targets: dict[str, Any] = {}
         """The schema for each value of ``$ref``."""
+        self.names: set[str] = set()
+        """The keys that the schema declares or requires."""
         self._source, self._deadline = source, deadline
         self._references: dict[str, str] = {}
         self._waiting: list[tuple[str, Any]] = []
@@ -53,8 +55,8 @@ class Schema:
             del node["unevaluatedProperties"]
             self.ignored.append("unevaluatedProperties")
 
-    def accepts(self, value: Any, deadline: float) -> bool:
-        """Return whether a value is valid. Raises the same errors as reading."""
+    def errors(self, value: Any, deadline: float) -> Iterator[ValidationError]:
+        """Yield the reasons for which a value is invalid. Raises the same errors as reading."""
 
         def keywords(schema: dict[str, Any]) -> Any:
             _seconds_until(deadline)
@@ -66,12 +68,18 @@ class Schema:
         def matching(validator: Any, patterns: Any, item: Any, _: Any) -> Iterator[Any]:
             for key in item if isinstance(item, dict) else ():
                 for pattern, schema in patterns.items():
-                    yield from validator.descend(item[key], schema if finds(pattern, key) else True)
+                    yield from validator.descend(item[key], schema if finds(pattern, key) else True, path=key)
 
         def additional(validator: Any, schema: Any, item: Any, parent: Any) -> Iterator[Any]:
-            for key in item.keys() - parent.get("properties", ()) if isinstance(item, dict) else ():
-                if not any(finds(pattern, key) for pattern in parent.get("patternProperties", ())):
-                    yield from validator.descend(item[key], schema)
+            for key in item if isinstance(item, dict) else ():
+                if key in parent.get("properties", ()):
+                    continue
+                if any(finds(pattern, key) for pattern in parent.get("patternProperties", ())):
+                    continue
+                if schema is False:
+                    yield ValidationError("", path=[key])
+                else:
+                    yield from validator.descend(item[key], schema, path=key)
 
         # The library's own versions can take unbounded time, or reject 0.07 as a multiple of 0.01.
         rules = Draft202012Validator.VALIDATORS | {
@@ -84,7 +92,7 @@ class Schema:
         }
         kind = validators.create({}, rules, applicable_validators=keywords)
         document = self.root | {name.removeprefix("#/"): target for name, target in self.targets.items()}
-        return bool(kind(document, registry=Registry()).is_valid(value))
+        yield from kind(document, registry=Registry()).iter_errors(value)
 
     def _reference(self, pointer: str) -> str:
         if pointer not in self._references:
@@ -111,6 +119,7 @@ class Schema:
                     node[keyword] = self._argument(keyword, value)
             except (ValueError, LookupError, TypeError):
                 self.ignored.append(keyword)
+        self.names.update(node.get("properties", ()), node.get("required", ()))
         if source.get("patternProperties"):
             self._has_key_patterns = True
             if "patternProperties" not in node:

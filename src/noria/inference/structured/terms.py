@@ -96,11 +96,11 @@ class Builder:
         self._waiting = [(START, first)] if is_start else []
         try:
             if not is_start:
-                for readings in _moves(first, budget).values():
+                for readings in moves(first, budget).values():
                     self._enter(readings)
             while self._waiting:
                 number, state = self._waiting.pop()
-                for mask, readings in _moves(state, budget).items():
+                for mask, readings in moves(state, budget).items():
                     budget.spend(8 + sum(2 + len(reading) // 8 for reading in readings))
                     target, resume = self._enter(readings)
                     self.edges += (Edge(number, low, high, target, resume) for low, high in _ranges(mask))
@@ -138,7 +138,7 @@ def _outermost(term: Term) -> tuple[Term, object, Term]:
     return term[:at], term[at], term[at + 1 :]
 
 
-def _moves(state: frozenset[Term], budget: Budget) -> dict[int, list[Term]]:
+def moves(state: frozenset[Term], budget: Budget) -> dict[int, list[Term]]:
     """Return disjoint symbol sets in ascending order, each with the readings that follow it."""
     following: dict[int, list[Term]] = {}
     seen, waiting = set(state), list(state)

@@ -3,9 +3,10 @@
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
-from noria.inference.structured.patterns import FORMATS, pattern_term
+from noria.inference.structured.patterns import FORMATS
 from noria.inference.structured.scalars import CHARACTER, CHARACTERS, INTEGER, NUMBER, other_key, spellings
 from noria.inference.structured.schema import TYPES
+from noria.inference.structured.strings import PATIENCE, format_string, pattern_string, shared_format_string
 from noria.inference.structured.terms import (
     NEST,
     NOTHING,
@@ -108,12 +109,15 @@ class Values:
         return (subroutine if isinstance(value, str) else either)(either(*spellings(value)))
 
     def _string(self, parts: Parts) -> Term:
-        patterns = _all(parts, "pattern") + [
-            FORMATS[name] for name in _all(parts, "format") if name in FORMATS
-        ]
-        if patterns and self._detail.characters:
-            return subroutine('"', pattern_term(patterns[0], self._budget), '"')
         least, most = _counts(parts, "Length", self._detail.characters)
+        if self._detail.characters:
+            if patterns := _all(parts, "pattern"):
+                patience = min(PATIENCE, self._detail.characters)
+                return pattern_string(patterns[0], least, most, patience, self._budget)
+            if formats := [name for name in _all(parts, "format") if name in FORMATS]:
+                if (least, most) == (0, None):
+                    return shared_format_string(formats[0])
+                return format_string(formats[0], least, most, self._budget)
         self._budget.spend(5 * (most or least))
         return subroutine(
             '"', CHARACTERS if (least, most) == (0, None) else repeat(CHARACTER, least, most), '"'

@@ -1,0 +1,204 @@
+"""The term for a string with a pattern or a format, and with lengths.
+
+The pattern first becomes a deterministic automaton over characters. That lets the term count them, and shows
+where the pattern would keep a model from ending the string.
+"""
+
+from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final, NamedTuple, TypeVar
+
+from noria.inference.structured.patterns import FORMATS, LITERALS, WIDE, pattern_term
+from noria.inference.structured.runs import OVERRUN
+from noria.inference.structured.scalars import character, spellings
+from noria.inference.structured.terms import (
+    NOTHING,
+    Budget,
+    Choice,
+    Term,
+    chain,
+    either,
+    moves,
+    one_of,
+    subroutine,
+)
+
+PATIENCE: Final = 64
+"""For so many characters, a loop in a pattern may forbid the closing quote. An email's name has no more."""
+WAITING_PLACES_MAX: Final = 256
+COUNTING_PLACES_MAX: Final = 800
+"""A greatest length that needs more is only validated, so that the rest of its schema keeps its detail."""
+
+_CLOSE: Final = 1 << (WIDE + 1)
+_DIGITS: Final = sum(1 << code for code in b"0123456789")
+_NUMERIC: Final = _DIGITS | sum(1 << code for code in b"+-.,")
+
+_Node = TypeVar("_Node", bound=Hashable)
+
+
+@dataclass(eq=False, slots=True)
+class _State:
+    """A state of a pattern's automaton."""
+
+    targets: dict["_State", int] = field(default_factory=dict)
+    """The characters that lead to each, as a bit mask."""
+    can_close: bool = False
+    is_in_number: bool = True
+    """Whether only digits and their punctuation lead here."""
+
+
+class _Place(NamedTuple):
+    state: _State
+    length: int
+    waited: int
+    """The number of characters since the string entered a loop that forbids its end."""
+
+
+def pattern_string(pattern: str, least: int, most: int | None, patience: int, budget: Budget) -> Term:
+    """Match a string. After `patience` characters in a loop, it may end although the pattern is not met."""
+    return _Speller(pattern, least, most, budget).string(patience, gives_up=False)
+
+
+def format_string(name: str, least: int, most: int | None, budget: Budget) -> Term:
+    """Match a string of one of `FORMATS`. A model that stays too long in a loop is stopped."""
+    # A model that knows no time zone may not end the string, and writes zeros instead. Only a bound that
+    # leaves it no choice gets the zone. It loses nothing above a nanosecond.
+    pattern = FORMATS[name].replace(r"60)(\.\d+)?", r"60)(\.\d{1,9})?")
+    return _Speller(pattern, least, most, budget).string(PATIENCE, gives_up=True)
+
+
+@lru_cache(len(FORMATS))
+def shared_format_string(name: str) -> Term:
+    """Return `format_string` without lengths. All its uses share their states."""
+    return format_string(name, 0, None, Budget(1_000_000))
+
+
+class _Speller:
+    """Spells out the product of a pattern's automaton and the counts of characters."""
+
+    def __init__(self, pattern: str, least: int, most: int | None, budget: Budget) -> None:
+        term, self._literals = pattern_term(pattern, budget)
+        self._states = _automaton(term, budget)
+        repeating = _behind_loops({state: state.targets for state in self._states})
+        if most is not None and most * len(repeating) > COUNTING_PLACES_MAX:
+            most = None
+        self._traps = _traps(self._states) if most is None else set()
+        self._least = least
+        self._most = most
+        self._budget = budget
+        self._characters: dict[int, Term] = {}
+
+    def string(self, patience: int, *, gives_up: bool) -> Term:
+        if self._traps and not gives_up:
+            patience = min(patience, max(1, WAITING_PLACES_MAX // len(self._traps)))
+        start = _Place(self._states[0], 0, 0)
+        graph = self._graph(start, patience)
+        ends = [place for place in graph if place.state.can_close and place.length >= self._least]
+        choices = {place: Choice([]) for place in _leading_to(ends, graph)}
+        for place, choice in choices.items():
+            # Lengths must neither cut a number nor pad it, so there the model may go on and fail.
+            is_in_number = place.state.is_in_number
+            is_weary = place.waited == patience
+            is_long_enough = place.length >= self._least or is_in_number
+            if (place.state.can_close and is_long_enough) or (is_weary and not gives_up):
+                choice.options.append(chain('"'))
+            for target, mask in graph[place].items():
+                is_overdue = gives_up and is_weary and target.waited > 0
+                if target in choices and not is_overdue:
+                    choice.options.append(chain(self._character(mask), (choices[target],)))
+                elif is_in_number or is_overdue:
+                    choice.options.append(chain(self._character(mask), OVERRUN))
+        return subroutine('"', (choices[start],)) if start in choices else NOTHING
+
+    def _graph(self, start: _Place, patience: int) -> dict[_Place, dict[_Place, int]]:
+        """Return the places with the characters that lead on. Those beyond the greatest length have none."""
+        graph: dict[_Place, dict[_Place, int]] = {}
+        waiting = [start]
+        while waiting:
+            place = waiting.pop()
+            if place in graph or (self._most is not None and place.length > self._most):
+                continue
+            self._budget.spend(5 + 5 * len(place.state.targets))
+            length = min(place.length + 1, self._least) if self._most is None else place.length + 1
+            waited = min(place.waited + 1, patience)
+            graph[place] = {
+                _Place(state, length, waited if state in self._traps else 0): mask
+                for state, mask in place.state.targets.items()
+            }
+            waiting += graph[place]
+        return graph
+
+    def _character(self, mask: int) -> Term:
+        if mask not in self._characters:
+            self._budget.spend(30 + len(self._literals))
+            codes = frozenset(code for code in range(WIDE) if mask >> code & 1)
+            literals = [each for at, each in enumerate(self._literals, LITERALS) if mask >> at & 1]
+            self._characters[mask] = either(
+                character(codes, or_wide=bool(mask >> WIDE & 1)),
+                *(text[1:-1] for each in literals for text in spellings(each)),
+            )
+        return self._characters[mask]
+
+
+def _automaton(term: Term, budget: Budget) -> list[_State]:
+    """Return the states of a term over characters, beginning with the start."""
+    start = frozenset([chain(term, one_of([WIDE + 1]))])
+    states = {start: _State(is_in_number=False)}
+    waiting = [start]
+    while waiting:
+        state = states[readings := waiting.pop()]
+        for mask, rests in moves(readings, budget).items():
+            budget.spend(5 + len(rests))
+            if mask == _CLOSE:
+                state.can_close = True
+                continue
+            if (following := frozenset(rests)) not in states:
+                states[following] = _State()
+                waiting.append(following)
+            target = states[following]
+            state.targets[target] = state.targets.get(target, 0) | mask
+            target.is_in_number &= not mask & ~_NUMERIC
+    return list(states.values())
+
+
+def _traps(states: list[_State]) -> set[_State]:
+    """Return the states of the loops that forbid the string's end. Runs of digits have their own bound."""
+    after = {
+        state: {each for each, mask in state.targets.items() if each is not state or mask & ~_DIGITS}
+        for state in states
+        if not state.can_close
+    }
+    leading_to_loops = _behind_loops(_reversed(after))
+    return _behind_loops(after) & leading_to_loops
+
+
+def _behind_loops(graph: Mapping[_Node, Iterable[_Node]]) -> set[_Node]:
+    """Return the nodes that lie on a loop, or to which one leads."""
+    sources = _reversed(graph)
+    free = [node for node in graph if not sources[node]]
+    for node in free:
+        for target in sources.keys() & graph[node]:
+            sources[target].remove(node)
+            if not sources[target]:
+                free.append(target)
+    return graph.keys() - free
+
+
+def _leading_to(ends: list[_Node], graph: Mapping[_Node, Iterable[_Node]]) -> set[_Node]:
+    sources = _reversed(graph)
+    found = set(ends)
+    waiting = list(ends)
+    while waiting:
+        new = sources[waiting.pop()] - found
+        found |= new
+        waiting += new
+    return found
+
+
+def _reversed(graph: Mapping[_Node, Iterable[_Node]]) -> dict[_Node, set[_Node]]:
+    sources: dict[_Node, set[_Node]] = {node: set() for node in graph}
+    for node, targets in graph.items():
+        for target in sources.keys() & targets:
+            sources[target].add(node)
+    return sources
