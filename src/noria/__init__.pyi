@@ -53,6 +53,15 @@ from noria.client.wallet import Wallet as Wallet
 from noria.client.wallet import WalletError as WalletError
 from noria.client.wallet import open_wallet as open_wallet
 from noria.client.warning_filters import FilterNotApplied as FilterNotApplied
+from noria.datasets.client.answers import DataAnswer as DataAnswer
+from noria.datasets.client.answers import UnusableAnswers as UnusableAnswers
+from noria.datasets.client.api import ask_data as ask_data
+from noria.datasets.client.api import try_data as try_data
+from noria.datasets.client.trying import DataTrial as DataTrial
+from noria.datasets.client.trying import TrialFailed as TrialFailed
+from noria.datasets.errors import DataError as DataError
+from noria.datasets.listing import BadListing as BadListing
+from noria.datasets.scripts import BadScript as BadScript
 from noria.market.enclaves.rule import EnclaveRule as EnclaveRule
 from noria.market.enclaves.rule import InvalidRule as InvalidRule
 from noria.market.requester.errors import BudgetSpent as BudgetSpent

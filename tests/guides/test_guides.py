@@ -20,6 +20,7 @@ RUN_ELSEWHERE = {
     "examples/blender/README.md": "tests/cli/native/test_native_jobs.py",
     "examples/confidential/README.md": "docs/guide/confidential.md",
     "examples/court/README.md": "docs/guide/court.md",
+    "examples/hospitals/README.md": "docs/guide/researchers.md",
     "examples/inference/README.md": "docs/guide/inference.md",
     "examples/insurer/README.md": "docs/guide/applications.md",
     "examples/private-data/README.md": "docs/guide/private-data.md",

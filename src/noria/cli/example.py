@@ -79,6 +79,10 @@ CATALOGUE: Final = {
     "private-data": Example(
         "Sell answers about records that stay secret.", ("python invent.py", "cat README.md")
     ),
+    "hospitals": Example(
+        "Pool a mean and a regression over three owners' secret records.",
+        ("pip install scikit-learn==1.9.1", "cat README.md"),
+    ),
     "notes": Example(
         "Keep a Flask application with a login running on the miners.",
         (

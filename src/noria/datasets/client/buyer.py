@@ -1,11 +1,11 @@
-"""Takes a saved question to its end. Each step follows from the chain, which can undo any earlier one."""
+"""Takes saved questions to their end. Each step follows from the chain, which can undo any earlier one."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Literal
@@ -15,20 +15,29 @@ from noria.bindings.sending import TransactionSender
 from noria.datasets.client.purchases import Purchase
 from noria.datasets.envelopes import open_reply
 from noria.datasets.errors import BadEnvelope, DataError
-from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN, ask_call, claim_call, expire_call
-from noria.datasets.hub.views import Request, State, read_owed, read_reply, read_request, read_set
+from noria.datasets.hub.calls import (
+    ASK_GAS,
+    WAIT_SECONDS_MAX,
+    WAIT_SECONDS_MIN,
+    ask_call,
+    claim_call,
+    expire_call,
+)
+from noria.datasets.hub.views import Published, Request, State, read_owed, read_reply, read_request, read_set
 from noria.execution.system_contracts import DATA_MARKET
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import mask_unprintable, printable_json
 from noria.primitives.times import format_time
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32
 
 MARGIN_SECONDS: Final = 600
 """Keeps a deadline within the contract's bounds, which count from a block that does not exist yet."""
 POLL_SECONDS: Final = 2.0
 OUTAGE_SECONDS: Final = 600.0
+
+_FAUCET: Final = "(on a local or group network: `noria wallet faucet`)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,12 +49,45 @@ class Outcome:
     text: str = ""
     may_differ: bool = False
 
+    def describe(self) -> str:
+        """Return the result, or else what has become of the request and its price."""
+        if self.kind == "answer" or (request := self.request) is None:
+            return self.text
+        name = f"request {request.number}"
+        price = exact_amount(request.price)
+        return {
+            "open": f"{name} is open, and its {price} can be refunded after {format_time(request.deadline)}",
+            "failed": f"{name} failed, and cost {price}: {self.text}",
+            "refused": f"{name} was refused, and your {price} were refunded. The owner says: {self.text}",
+            "expired": f"{name} expired without an answer, and your {price} were refunded",
+        }[self.kind]
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """A question, the most wei that it may cost, and the `prefix` of each message about it."""
+
+    purchase: Purchase
+    price_max: int
+    prefix: str = ""
+
+
+def explain_silence(account: Address) -> str:
+    """Tell a researcher why a request can stay open, and how its price comes back."""
+    return (
+        "if nothing comes, the owner's service is off, a result waits for review, or no approval covers the "
+        "request, which an owner may ignore. Ask whether the script and its values are approved for your "
+        f"account {checksum_address(account)}. After the deadline, `noria data requests --refund` or "
+        "the same question collects the refund"
+    )
+
 
 class Buyer:
     """Pays and collects for one account. `report` receives each step, and the reason for each wait."""
 
     def __init__(self, access: ChainAccess, key: PrivateKey, report: Callable[[str], None]) -> None:
         self._access, self._key, self._report = access, key, report
+        self._said: list[str] = []
 
     async def look(self, purchase: Purchase) -> Outcome:
         """Return a question's state, and store its answer. This sends nothing."""
@@ -78,36 +120,44 @@ class Buyer:
         return Outcome("failed", request, "the owner's answer is not valid: tell the owner")
 
     async def follow(self, purchase: Purchase, price_max: int, seconds: int, *, wait: bool) -> Outcome:
-        """Pay unless the chain has the question, wait for its end, and refund it after the deadline.
+        """Do `follow_all` for one question."""
+        [outcome] = await self.follow_all([Order(purchase, price_max)], seconds, wait=wait)
+        return outcome
 
-        `price_max` is in wei, and a new request gets `seconds` until its deadline.
+    async def follow_all(self, orders: Sequence[Order], seconds: int, *, wait: bool) -> list[Outcome]:
+        """Pay for the questions that the chain lacks, wait for their ends, and refund after a deadline.
+
+        A new request gets `seconds` until its deadline.
         """
-        said, last_success = "", time.monotonic()
+        last_success = time.monotonic()
         while True:
             try:
                 head = await self._access.head()
-                outcome = await self.look(purchase)
-                if outcome.kind == "unsent":
-                    await self._pay(purchase, price_max, seconds)
+                states = [(order, await self.look(order.purchase)) for order in orders]
+                if unsent := [order for order, outcome in states if outcome.kind == "unsent"]:
+                    await self._pay_all(unsent, seconds)
                     continue
-                if outcome.kind != "open" or (request := outcome.request) is None:
-                    return outcome
-                if await self.refund(request):
+                outcomes = [outcome for _, outcome in states]
+                waiting = [each.request for each in outcomes if each.kind == "open" and each.request]
+                if not waiting:
+                    return outcomes
+                first = min(waiting, key=lambda request: request.deadline)
+                if await self.refund(first):
                     continue
                 if not wait:
-                    return outcome
-                if max(head.timestamp, time.time()) <= request.deadline:
+                    self._report(explain_silence(self._key.address))
+                    return outcomes
+                if max(head.timestamp, time.time()) <= first.deadline:
                     last_success = time.monotonic()
                 elif time.monotonic() > last_success + OUTAGE_SECONDS:
                     raise ChainAccessError("the chain's clock does not reach the deadline")
-                if said != (reason := await self._reason(request)):
-                    self._report(said := reason)
+                lines = [order.prefix + await self._status(outcome) for order, outcome in states]
+                self._report_news([*lines, explain_silence(self._key.address)])
                 await self._access.wait_head(head.number, POLL_SECONDS)
             except ChainAccessError as error:
                 if error.is_final or not wait or time.monotonic() > last_success + OUTAGE_SECONDS:
                     raise DataError(f"{error}; repeat the command, which never pays twice") from None
-                if said != (reason := f"trying again: {error}"):
-                    self._report(said := reason)
+                self._report_news([f"trying again: {error}"])
                 await asyncio.sleep(POLL_SECONDS)
 
     async def refund(self, request: Request) -> bool:
@@ -125,23 +175,47 @@ class Buyer:
             await TransactionSender(self._access, self._key).send_call(DATA_MARKET, claim_call())
             self._report(f"claimed {exact_amount(owed)} that the contract could not deliver")
 
-    async def _pay(self, purchase: Purchase, price_max: int, seconds: int) -> None:
-        data = await read_set(self._access, purchase.set)
+    async def _pay_all(self, orders: Sequence[Order], seconds: int) -> None:
+        """Pay nobody unless every data set is open, every price is agreed and the balance covers all."""
+        offers = [await self._offer(order) for order in orders]
+        if len(offers) > 1:  # A single transaction checks the balance itself.
+            await self._check_balance([data.price for data in offers])
+        seconds = min(max(seconds, WAIT_SECONDS_MIN + MARGIN_SECONDS), WAIT_SECONDS_MAX - MARGIN_SECONDS)
+        for order, data in zip(orders, offers, strict=True):
+            purchase = order.purchase
+            call = ask_call(purchase.set, purchase.question, await self._now() + seconds)
+            owner = checksum_address(data.owner)
+            self._report(f"{order.prefix}paying {exact_amount(data.price)} for an answer from {owner}")
+            try:
+                await self._send(call, data.price, purchase.id, None)
+            except InsufficientFunds as error:
+                raise InsufficientFunds(f"{error} {_FAUCET}") from None
+
+    async def _offer(self, order: Order) -> Published:
+        data = await read_set(self._access, order.purchase.set)
         if data is None or not data.is_open:
-            raise DataError("the data set is closed and takes no new questions: ask its owner for a new one")
-        price = exact_amount(data.price)
-        if data.price > price_max:
             raise DataError(
-                f"an answer costs {price}, more than {exact_amount(price_max)}: "
+                f"{order.prefix}the data set is closed and takes no new questions: "
+                "ask its owner for a new one"
+            )
+        if data.price > order.price_max:
+            price = exact_amount(data.price)
+            raise DataError(
+                f"{order.prefix}an answer costs {price}, more than {exact_amount(order.price_max)}: "
                 f'to agree, add --max-price "{price}"'
             )
-        seconds = min(max(seconds, WAIT_SECONDS_MIN + MARGIN_SECONDS), WAIT_SECONDS_MAX - MARGIN_SECONDS)
-        call = ask_call(purchase.set, purchase.question, await self._now() + seconds)
-        self._report(f"paying {price} for an answer from {checksum_address(data.owner)}")
-        try:
-            await self._send(call, data.price, purchase.id, None)
-        except InsufficientFunds as error:
-            raise InsufficientFunds(f"{error} (on a local or group network: `noria wallet faucet`)") from None
+        return data
+
+    async def _check_balance(self, prices: Sequence[int]) -> None:
+        fee_max = 2 * (await self._access.head()).base_fee + await self._access.tip()
+        gas_wei = len(prices) * ASK_GAS * fee_max
+        balance = await self._access.balance(self._key.address)
+        if balance < sum(prices) + gas_wei:
+            raise InsufficientFunds(
+                f"{checksum_address(self._key.address)} has {exact_amount(balance)}, and {len(prices)} "
+                f"answers need {exact_amount(sum(prices))} and at most {exact_amount(gas_wei)} for gas: "
+                f"send money to the account {_FAUCET}"
+            )
 
     async def _send(self, call: bytes, value: int, id: Hash32, before: Request | None) -> None:
         """Send a call for a request. It may fail if another transaction has changed the request."""
@@ -158,7 +232,15 @@ class Buyer:
         """Return the time. An idle chain's head is old, and a development chain's may lie ahead."""
         return max((await self._access.head()).timestamp, int(time.time()))
 
-    async def _reason(self, request: Request) -> str:
+    def _report_news(self, lines: list[str]) -> None:
+        for line in lines:
+            if line not in self._said:
+                self._report(line)
+        self._said = lines
+
+    async def _status(self, outcome: Outcome) -> str:
+        if outcome.kind != "open" or (request := outcome.request) is None:
+            return "the answer has arrived" if outcome.kind == "answer" else outcome.describe()
         if request.asked_block > await self._access.finalised_number():
             cause = f"block {request.asked_block} must become final"
         else:

@@ -11,6 +11,8 @@ NOTE_BYTES_MAX: Final = 256
 WAIT_SECONDS_MIN: Final = 3 * 3600
 WAIT_SECONDS_MAX: Final = 7 * 86400
 """A deadline lies between these distances from the block that includes `ask_call`."""
+ASK_GAS: Final = 500_000
+"""Covers the gas limit of an `ask_call`, with its margins. All sealed questions have one length."""
 
 
 def set_id(owner: Address, data_hash: bytes, key: bytes) -> Hash32:

@@ -1,0 +1,177 @@
+"""`try_data` and `ask_data`: the researcher's commands for Python programs and notebooks."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from os import PathLike
+from pathlib import Path
+from typing import TypeAlias
+
+from noria.client.loop_thread import LoopThread
+from noria.client.providers.network_access import finality_problem, open_access
+from noria.client.wallet import Wallet, open_wallet
+from noria.datasets.arguments import canonical
+from noria.datasets.client.answers import DataAnswer, Terms, buy_answers, mark_seen, require_all
+from noria.datasets.client.inquiry import Inquiry, read_data_sets
+from noria.datasets.client.trying import DataTrial, run_trials
+from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN
+from noria.datasets.scripts import check_arguments, read_approvable
+from noria.datasets.trials.doubts import doubts_before_asking
+from noria.primitives.amounts import parse_amount
+from noria.primitives.text import mask_unprintable
+from noria.primitives.types import FUEL_MAX
+
+_File: TypeAlias = str | PathLike[str]
+
+
+def _print_line(line: str) -> None:
+    print(line, file=sys.stderr, flush=True)
+
+
+def try_data(
+    data_sets: _File | Iterable[_File],
+    script: _File,
+    arguments: Mapping[str, object] | None = None,
+    *,
+    fuel: int = FUEL_MAX,
+    node: str | None = None,
+    progress: Callable[[str], None] | None = _print_line,
+) -> dict[str, DataTrial]:
+    """Run a script on the sample of each data set, free of charge, as ``noria data try`` does.
+
+    The parameters and the keys of the result are those of `ask_data`. `fuel` limits each run, and `progress`
+    also receives what the script prints, its warnings and its traceback.
+
+    Raises
+    ------
+    TrialFailed
+        If the script gives no result on a sample.
+    BadListing, BadScript
+        If a file is unusable, or a data set is named twice.
+    """
+    if not 1 <= fuel <= FUEL_MAX:
+        raise ValueError(f"fuel is {fuel}: choose 1 to {FUEL_MAX}")
+    inquiry = _read_inquiry(data_sets, script, arguments)
+    report = _reporter(progress)
+    return run_trials(
+        inquiry, int(fuel), node, report=report, warn=lambda text: report(f"warning: {text}"), show_log=report
+    )
+
+
+def ask_data(
+    data_sets: _File | Iterable[_File],
+    script: _File,
+    arguments: Mapping[str, object] | None = None,
+    *,
+    max_price: str | int | None = None,
+    deadline_hours: float = 24,
+    wait: bool = True,
+    again: bool = False,
+    accept_flagged: bool = False,
+    node: str | None = None,
+    wallet: Wallet | None = None,
+    progress: Callable[[str], None] | None = _print_line,
+) -> dict[str, DataAnswer]:
+    """Pay each data set's owner for the result of an approved script, as ``noria data ask`` does.
+
+    It checks all files, all prices and the balance before the first payment. Repeating a call, also after an
+    interruption or through the command, resumes its requests and never pays twice.
+
+    Parameters
+    ----------
+    data_sets
+        One ``.dataset`` file, or several.
+    script, arguments
+        The approved Python file, and JSON values for the arguments of its ``main``.
+    max_price
+        The most for one answer, such as ``"8 NOR"`` or a number of wei. Defaults to the price in each file.
+    deadline_hours
+        How long the owners may take, from 3 hours to 7 days.
+    wait
+        If false, an open request raises `UnusableAnswers`, and a later call collects its answer.
+    again
+        Pay anew for questions whose end you have seen. Among several data sets, only for those that have
+        ended without a result.
+    accept_flagged
+        Also return results of which the sandbox has warned.
+    node
+        A node's URL or a network's folder. Defaults to ``NORIA_NODE``, the saved network or the local one.
+    wallet
+        The account that pays; defaults to the user's wallet.
+    progress
+        Receives each step on a background thread. The default prints it, and None is silent.
+
+    Returns
+    -------
+    dict
+        An answer with a result for every data set, in their order. The key is the data set's name, or
+        ``name@owner`` if several owners use that name.
+
+    Raises
+    ------
+    UnusableAnswers
+        If an answer is open, refused, expired, failed or flagged.
+    BadListing, BadScript
+        If a file is unusable, or a data set is named twice.
+    DataError
+        If a data set is closed, its price or the total is too high, or the node fails.
+    NoNode, ChainAccessError, WalletError
+        If no node answers, or the wallet is unusable.
+
+    Examples
+    --------
+    >>> answers = ask_data(["north.dataset", "south.dataset"], "risk.py", {"min_age": 40})  # doctest: +SKIP
+    >>> sum(answer.result["patients"] for answer in answers.values())  # doctest: +SKIP
+    2871
+    """
+    if not WAIT_SECONDS_MIN <= deadline_hours * 3600 <= WAIT_SECONDS_MAX:
+        raise ValueError(f"deadline_hours is {deadline_hours}: choose 3 to 168")
+    price_max = None
+    if max_price is not None:
+        price_max = parse_amount(f"{max_price} wei" if isinstance(max_price, int) else str(max_price))
+    terms = Terms(price_max, round(deadline_hours * 3600), wait, again)
+    inquiry = _read_inquiry(data_sets, script, arguments)
+    key = (wallet or open_wallet(create=False)).key
+    report = _reporter(progress)
+    for doubt in doubts_before_asking(inquiry.source, inquiry.typed):
+        report(f"warning: {doubt}")
+
+    async def buy() -> dict[str, DataAnswer]:
+        access = await open_access(node, lambda text: report(f"warning: {text}"))
+        thread.resources.push_async_callback(access.close)
+        if problem := await finality_problem(access):
+            report(f"warning: {problem}")
+        return await buy_answers(access, key, inquiry, terms, report)
+
+    with closing(LoopThread()) as thread:
+        answers = thread.run(buy)
+    mark_seen(answers, terms)
+    require_all(answers, accept_flagged=accept_flagged)
+    return answers
+
+
+def _read_inquiry(
+    data_sets: _File | Iterable[_File], script: _File, arguments: Mapping[str, object] | None
+) -> Inquiry:
+    files = [data_sets] if isinstance(data_sets, str | PathLike) else list(data_sets)
+    if not files:
+        raise ValueError("data_sets is empty: name at least one .dataset file")
+    found = read_data_sets([Path(file) for file in files])
+    source = read_approvable(Path(script))
+    typed = [f"{name}={canonical(value)}" for name, value in (arguments or {}).items()]
+    inquiry = Inquiry(found, Path(script), source, typed)
+    check_arguments(source, inquiry.arguments)
+    return inquiry
+
+
+def _reporter(progress: Callable[[str], None] | None) -> Callable[[str], None]:
+    """Return a function that passes on text line by line. It may quote an owner or a node."""
+
+    def report(text: str) -> None:
+        if progress is not None:
+            for line in text.split("\n"):
+                progress(mask_unprintable(line))
+
+    return report

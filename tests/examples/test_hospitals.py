@@ -1,0 +1,59 @@
+"""The pooled mean and regression equal those of the joined table. The guide's test runs them on a chain."""
+
+import json
+import math
+from contextlib import chdir
+
+import pandas as pd
+import pytest
+from sklearn.linear_model import LogisticRegression
+
+from examples.hospitals import invent, pool, totals
+from tests.conftest import REPOSITORY
+
+pytestmark = pytest.mark.slow
+NAMES = ("north", "south", "west")
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    with chdir(path := tmp_path_factory.mktemp("hospitals")):
+        invent.main()
+    return path
+
+
+def result_in(folder):
+    with chdir(folder):
+        return json.loads(json.dumps(totals.main()))
+
+
+def test_the_pooled_figures_and_those_in_the_guide_are_the_joined_tables(folder):
+    results = [result_in(folder / name) for name in NAMES]
+    joined = pd.concat(pd.read_csv(folder / name / "patients.csv") for name in NAMES)
+    factors = pd.concat(
+        [joined.age.between(50, 69), joined.age >= 70, joined.sex == "M", joined.smoker], axis=1
+    )
+    model = LogisticRegression(C=math.inf, tol=1e-12, max_iter=1000)
+    model.fit(factors.to_numpy(float), joined.heart_attack)
+    expected = dict(zip(("intercept", *pool.FACTORS), (*model.intercept_, *model.coef_[0]), strict=True))
+    assert pool.mean_pressure(results) == pytest.approx(joined.pressure.mean(), abs=1e-10)
+    assert pool.coefficients(results) == pytest.approx(expected, abs=1e-6)
+    guide = (REPOSITORY / "docs/guide/researchers.md").read_text()
+    assert f"mean pressure {joined.pressure.mean():.4f}\n" in guide
+    shown = {line[:12].strip(): line[12:] for line in guide.splitlines()}
+    assert {name: float(shown[name]) for name in expected} == pytest.approx(expected, abs=2e-6)
+
+
+def test_a_small_group_keeps_all_counts_in_the_hospital(folder, tmp_path):
+    table = pd.read_csv(folder / "north/patients.csv")
+    cases = table.query("age < 50 and sex == 'F' and smoker == 1 and heart_attack == 1").index
+    table.drop(cases[9:]).to_csv(tmp_path / "patients.csv", index=False)
+    assert result_in(tmp_path) == "a group is too small"
+    table.drop(cases[10:]).to_csv(tmp_path / "patients.csv", index=False)
+    assert result_in(tmp_path)["groups"]["under 50, F, smoker"][1] == 10
+
+
+def test_a_record_that_fits_no_group_is_not_left_out_silently(folder, tmp_path):
+    (tmp_path / "patients.csv").write_text((folder / "north/patients.csv").read_text() + "north-0,50,,1,120,0\n")
+    with pytest.raises(ValueError, match="unknown code"):
+        result_in(tmp_path)
