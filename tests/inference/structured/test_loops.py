@@ -10,7 +10,7 @@ import pytest
 from noria.inference.engine.chat import Tool
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.structured.form import AnswerForm
-from noria.inference.structured.runs import DIGITS_MAX, DIGITS_MIN, SPARE_DIGITS, STOP
+from noria.inference.structured.runs import DIGITS_MAX, DIGITS_MIN, SPARE_CHARACTERS, SPARE_DIGITS, STOP
 from noria.inference.structured.strings import PATIENCE
 from tests.cases import CASES
 from tests.inference.structured.forms import QWEN, allows, closed, read, refusal, walks
@@ -34,6 +34,7 @@ def string(**keywords):
         ({"type": "number"}, "1e-", ""),
         ({"type": "object"}, '{"a": [', "]}"),
         ({"anyOf": [closed(a={"type": "integer"}), closed(a={"type": "number"}, b={})]}, '{"a": ', "}"),
+        (string(format="time"), '"14:30:00.', 'Z"'),
         (string(format="duration"), '"PT1.', 'S"'),
         (string(pattern=DECIMAL), '"1.', '"'),
         (string(pattern=r"^\d+px$"), '"', 'px"'),
@@ -64,11 +65,20 @@ def test_many_tools_have_bounded_numbers(count):
     assert not form.grammar.allows(f"{start}{10**99}".encode())
 
 
-@pytest.mark.parametrize(("name", "start"), [("time", '"14:30:00.'), ("date-time", '"2024-05-03T14:30:00.')])
-def test_a_time_must_reach_its_zone(name, start):
-    form = form_of(string(format=name))
-    assert allows(form, start + '000000000Z"')
-    assert not form.grammar.allows(f"{start}0000000000".encode())
+@pytest.mark.parametrize("fraction", ["", ".5", ".0123456789012"])
+@pytest.mark.parametrize(("name", "time"), [("time", "14:30:00"), ("date-time", "2024-05-03T14:30:00")])
+def test_the_grammar_neither_forces_a_time_zone_nor_drops_one(name, time, fraction):
+    zoned = form_of(closed(at={"anyOf": [string(format=name), {"type": "null"}]}))
+    local = form_of(closed(at=string(format=f"{name}-local")))
+    bare = json.dumps({"at": time + fraction})
+    whole = json.dumps({"at": f"{time}{fraction}+02:00"})
+    assert all(allows(form, text) for form in (zoned, local) for text in (bare, whole))
+    assert read(zoned, whole)
+    assert read(local, bare)
+    error = refusal(zoned, bare)
+    assert str(error) == f'`at` is "{time}{fraction}", without the time zone that {name} needs'
+    assert f'"{name}-local"' in error.fault.advice
+    assert refusal(local, whole).fault.keyword == "format"
 
 
 @pytest.mark.parametrize("pattern", [r"\d", "^.+@.+$", r"^[a-z]+\.txt$", "^(aa)+b$", "https?://"])
@@ -89,7 +99,8 @@ def test_a_format_that_never_reaches_its_separator_is_stopped(name, rest):
     form = form_of(string(format=name))
     start = '"' + "a" * PATIENCE
     assert allows(form, f'{start}{rest}"')
-    assert not form.grammar.allows(f"{start}aa".encode())
+    assert form.grammar.allows(f"{start}unknown".encode())
+    assert not form.grammar.allows((start + "a" * (SPARE_CHARACTERS + 2)).encode())
     assert allows(form, f"{start}a{STOP}")
     assert refusal(form, f"{start}a{STOP}").fault.keyword == "format"
 
@@ -113,18 +124,25 @@ def test_patterns_and_lengths_are_enforced_together():
         assert {json.loads(text) for text in walks(form, rng, 5)} <= valid
 
 
-def test_lengths_count_characters_in_patterns_and_formats():
+def test_lengths_count_characters_in_patterns():
     emoji = form_of(string(pattern=r"^\p{Emoji}+$", maxLength=1))
     assert allows(emoji, '"😀"')
     assert allows(emoji, json.dumps("😀"))
     assert not emoji.grammar.allows('"😀😀'.encode())
-    email = form_of(string(format="email", maxLength=5))
-    assert allows(email, '"abc@d"')
-    assert not email.grammar.allows(b'"abcd')
 
 
-def test_lengths_neither_cut_nor_pad_a_number():
-    form = form_of(string(pattern=r"^\d+$", minLength=2, maxLength=3))
+def test_lengths_neither_cut_nor_pad_an_address():
+    form = form_of(string(format="email", minLength=6, maxLength=12))
+    assert read(form, '"anna@b.org"')
+    for text, keyword in [('"a@b"', "minLength"), ('"annaschmidt@example.org"', "maxLength")]:
+        assert allows(form, text)
+        assert refusal(form, text).fault.keyword == keyword
+    assert not form.grammar.allows(b'"a@' + b"b" * 50)
+
+
+@pytest.mark.parametrize("pattern", [r"^\d+$", "^[A-Z0-9]+$", r"^[\d ]+$", "^.*$"])
+def test_lengths_neither_cut_nor_pad_a_number(pattern):
+    form = form_of(string(pattern=pattern, minLength=2, maxLength=3))
     assert not allows(form, '"1500"')
     for text, keyword in [('"1"', "minLength"), (f'"1500{STOP}', "maxLength")]:
         assert allows(form, text)

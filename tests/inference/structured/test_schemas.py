@@ -19,7 +19,7 @@ from noria.inference.engine.chat import Tool
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.structured import reader
 from noria.inference.structured.form import AnswerForm
-from noria.inference.structured.patterns import FORMATS
+from noria.inference.structured.patterns import FORMATS, LOCAL_FORMATS
 from tests.cases import CASES
 from tests.inference.structured.forms import QWEN, allows, closed, read, walks
 
@@ -129,7 +129,10 @@ def test_patterns_allow_all_that_they_match():
 @pytest.mark.parametrize("name", sorted(FORMATS.keys() - {"email", "uri"}))
 def test_formats_are_enforced(name):
     form = form_of({"type": "string", "format": name})
-    assert all(read(form, text) for text in walks(form, random.Random(5), 10))
+    twins = LOCAL_FORMATS | {local: zoned for zoned, local in LOCAL_FORMATS.items()}
+    for text in walks(form, random.Random(5), 10):
+        # Whether a time has a zone is left to the model.
+        assert read(form, text) or read(form_of({"format": twins.get(name, name)}), text)
     assert not read(form, '"no way"')
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from noria.inference.engine.answer import Answer
 from noria.inference.gateway.errors import ApiError
-from noria.inference.structured.errors import InvalidAnswer
+from noria.inference.structured.errors import USUAL_ADVICE, InvalidAnswer
 
 LOOP_TOKENS_MIN: Final = 24
 LOOP_PERIOD_MAX: Final = 64
@@ -40,7 +40,7 @@ def _advice(error: InvalidAnswer, answer: Answer, fuel_max: int) -> str:
         if answer.model.could_write_more(request, fuel_max):
             return "raise `max_tokens`, or ask for less"
         return "the context or the miners' fuel limit allows no more, so shorten the prompt or ask for less"
-    advice = "say in the prompt what the value must be, or change the schema"
+    advice = error.fault.advice if error.fault else USUAL_ADVICE
     has_choice = request.guidance is None or request.guidance.top_k > 1
     if request.temperature_thousandths and request.top_p_thousandths and has_choice:
         return f"{advice}, or try another seed"

@@ -1,8 +1,11 @@
 """The error of an answer that lacks the requested form."""
 
 from dataclasses import dataclass
+from typing import Final
 
 from noria.inference.engine.errors import InferenceProblem
+
+USUAL_ADVICE: Final = "say in the prompt what the value must be, or change the schema"
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +21,7 @@ class Fault:
     """The predicate of a sentence. It quotes a value only if there is a `keyword`."""
     is_unfinished: bool = False
     """Whether the value might have become valid."""
+    advice: str = USUAL_ADVICE
 
 
 class InvalidAnswer(InferenceProblem):

@@ -5,12 +5,14 @@ import math
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from jsonschema import ValidationError
 
 from noria.inference.engine.automaton import DEPTH_MAX
 from noria.inference.structured.errors import Fault
+from noria.inference.structured.patterns import FORMATS, LOCAL_FORMATS, compiled
 from noria.inference.structured.runs import STOP
 from noria.inference.structured.schema import Schema
 
@@ -143,6 +145,11 @@ def _fault(schema: Schema, error: ValidationError) -> Fault:
         return _at(schema, (*path, missing), keyword, "is missing, although it is required")
     if keyword is None or error.validator_value is False:
         return _at(schema, path, keyword, f"is not allowed by {keyword or 'the schema'}")
+    local = LOCAL_FORMATS.get(error.validator_value) if keyword == "format" else None
+    if local and compiled(FORMATS[local]).search(error.instance):
+        problem = f"is {_quoted(error.instance)}, without the time zone that {error.validator_value} needs"
+        advice = f'ask for the zone in the prompt, or use the format "{local}"'
+        return replace(_at(schema, path, keyword, problem), advice=advice)
     rule = keyword
     if isinstance(error.validator_value, str | int | float) and keyword != "uniqueItems":
         rule += f" {_quoted(error.validator_value)}"

@@ -22,13 +22,16 @@ _DATE: Final = (
     rf"|(\d\d{_FOURTH}|{_FOURTH}00)-02-29)"
 )
 _MINUTE: Final = r"([01]\d|2[0-3]):[0-5]\d"
-_TIME: Final = rf"{_MINUTE}:([0-5]\d|60)(\.\d+)?([Zz]|[+-]{_MINUTE})"
+_TIME: Final = rf"{_MINUTE}:([0-5]\d|60)(\.\d+)?"
+_ZONE: Final = rf"([Zz]|[+-]{_MINUTE})"
 _OCTET: Final = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 _HOST: Final = r"[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*"
 FORMATS: Final = {
     "date": f"^{_DATE}$",
-    "time": f"^{_TIME}$",
-    "date-time": f"^{_DATE}[Tt]{_TIME}$",
+    "time": f"^{_TIME}{_ZONE}$",
+    "time-local": f"^{_TIME}$",
+    "date-time": f"^{_DATE}[Tt]{_TIME}{_ZONE}$",
+    "date-time-local": f"^{_DATE}[Tt]{_TIME}$",
     "duration": r"^-?P((\d+[YMWD]){1,4}|(\d+[YMWD]){0,4}T(\d+(\.\d+)?[HMS]){1,3})$",
     "email": r'^[^\s@"]+@[^\s@",]+$',
     "hostname": rf"^{_HOST}\.?$",
@@ -36,6 +39,14 @@ FORMATS: Final = {
     "uri": r'^[A-Za-z][A-Za-z0-9+.-]*:[^\s"]*$',
     "uuid": r"^[\da-fA-F]{8}(-[\da-fA-F]{4}){3}-[\da-fA-F]{12}$",
 }
+LOCAL_FORMATS: Final = {"time": "time-local", "date-time": "date-time-local"}
+"""For each format that needs a time zone, the one without."""
+WRITABLE_FORMATS: Final = FORMATS | {
+    name: f"{FORMATS[local].removesuffix('$')}{_ZONE}?$"
+    for zoned, local in LOCAL_FORMATS.items()
+    for name in (zoned, local)
+}
+"""What the grammar allows. A model that may not choose invents a zone or drops one, or it writes zeros."""
 
 _ESCAPE: Final = r"\\(?:[pP]\{[\w=]+\}|[pP]\w|u\w{4}|x\w\w|\d+|.)"
 _COUNT: Final = regex.compile(r"(?:[*+?]|\{(?=,?[0-9])([0-9]*)(,?)([0-9]*)\})\??")

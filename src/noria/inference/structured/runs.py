@@ -4,6 +4,7 @@ A bound that forbade the next digit would cut a number silently. Instead, that d
 which the answer can only end with `STOP`, so it is invalid.
 """
 
+import string
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import count
@@ -20,14 +21,15 @@ COPIED_EDGES_MAX: Final = 12_000
 """Each digit needs a copy of its loop's edges. Beyond this total, the bound falls towards `DIGITS_MIN`."""
 SPARE_DIGITS: Final = 7
 """These may follow an excess digit, so that the bound forbids no token of several digits."""
+SPARE_CHARACTERS: Final = 16
+"""The same in a string. A model whose token is forbidden may choose one that makes another, valid value."""
 STOP: Final = "!"
 
 _ZERO: Final = ord("0")
 _NINE: Final = ord("9")
+_IN_WORD: Final = one_of(f"{string.ascii_letters}{string.digits}._-".encode())
 
-OVERRUN: Final[Term] = subroutine(
-    repeat(one_of(range(_ZERO, _NINE + 1)), 0, SPARE_DIGITS), STOP, one_of([END]) + NOTHING
-)
+OVERRUN: Final[Term] = subroutine(repeat(_IN_WORD, 0, SPARE_CHARACTERS), STOP, one_of([END]) + NOTHING)
 """Follows an excess character, and ends the answer."""
 
 

@@ -4,13 +4,13 @@ The pattern first becomes a deterministic automaton over characters. That lets t
 where the pattern would keep a model from ending the string.
 """
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Container, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeVar
 
-from noria.inference.structured.patterns import FORMATS, LITERALS, WIDE, pattern_term
-from noria.inference.structured.runs import OVERRUN
+from noria.inference.structured.patterns import LITERALS, WIDE, WRITABLE_FORMATS, pattern_term
+from noria.inference.structured.runs import OVERRUN, SPARE_CHARACTERS
 from noria.inference.structured.scalars import character, spellings
 from noria.inference.structured.terms import (
     NOTHING,
@@ -44,8 +44,6 @@ class _State:
     targets: dict["_State", int] = field(default_factory=dict)
     """The characters that lead to each, as a bit mask."""
     can_close: bool = False
-    is_in_number: bool = True
-    """Whether only digits and their punctuation lead here."""
 
 
 class _Place(NamedTuple):
@@ -60,18 +58,17 @@ def pattern_string(pattern: str, least: int, most: int | None, patience: int, bu
     return _Speller(pattern, least, most, budget).string(patience, gives_up=False)
 
 
-def format_string(name: str, least: int, most: int | None, budget: Budget) -> Term:
+def format_string(name: str, most: int | None, budget: Budget) -> Term:
     """Match a string of one of `FORMATS`. A model that stays too long in a loop is stopped."""
-    # A model that knows no time zone may not end the string, and writes zeros instead. Only a bound that
-    # leaves it no choice gets the zone. It loses nothing above a nanosecond.
-    pattern = FORMATS[name].replace(r"60)(\.\d+)?", r"60)(\.\d{1,9})?")
-    return _Speller(pattern, least, most, budget).string(PATIENCE, gives_up=True)
+    # An address that was cut or padded is another address. So the grammar steps in only once it is too long.
+    bound = None if most is None else most + SPARE_CHARACTERS
+    return _Speller(WRITABLE_FORMATS[name], 0, bound, budget).string(PATIENCE, gives_up=True)
 
 
-@lru_cache(len(FORMATS))
+@lru_cache(len(WRITABLE_FORMATS))
 def shared_format_string(name: str) -> Term:
     """Return `format_string` without lengths. All its uses share their states."""
-    return format_string(name, 0, None, Budget(1_000_000))
+    return format_string(name, None, Budget(1_000_000))
 
 
 class _Speller:
@@ -96,20 +93,28 @@ class _Speller:
         graph = self._graph(start, patience)
         ends = [place for place in graph if place.state.can_close and place.length >= self._least]
         choices = {place: Choice([]) for place in _leading_to(ends, graph)}
+        exits = {place: self._exits(place, graph[place], choices) for place in choices}
         for place, choice in choices.items():
-            # Lengths must neither cut a number nor pad it, so there the model may go on and fail.
-            is_in_number = place.state.is_in_number
             is_weary = place.waited == patience
-            is_long_enough = place.length >= self._least or is_in_number
-            if (place.state.can_close and is_long_enough) or (is_weary and not gives_up):
+            if (place.state.can_close and place.length >= self._least) or (is_weary and not gives_up):
                 choice.options.append(chain('"'))
             for target, mask in graph[place].items():
-                is_overdue = gives_up and is_weary and target.waited > 0
-                if target in choices and not is_overdue:
-                    choice.options.append(chain(self._character(mask), (choices[target],)))
-                elif is_in_number or is_overdue:
+                if gives_up and is_weary and target.waited > 0:
                     choice.options.append(chain(self._character(mask), OVERRUN))
+                elif target in choices:
+                    choice.options.append(chain(self._character(mask), (choices[target],)))
+                    numeric = mask & _DIGITS if mask & ~_NUMERIC else mask
+                    if numeric and exits[target] != NOTHING:
+                        choice.options.append(chain(self._character(numeric), exits[target]))
         return subroutine('"', (choices[start],)) if start in choices else NOTHING
+
+    def _exits(self, place: _Place, targets: Mapping[_Place, int], usable: Container[_Place]) -> Term:
+        """Match what only the lengths forbid. It may follow a digit, so that no number is cut or padded."""
+        excess = sum(mask for target, mask in targets.items() if target not in usable)
+        return either(
+            '"' if place.state.can_close and place.length < self._least else NOTHING,
+            chain(self._character(excess), OVERRUN) if excess else NOTHING,
+        )
 
     def _graph(self, start: _Place, patience: int) -> dict[_Place, dict[_Place, int]]:
         """Return the places with the characters that lead on. Those beyond the greatest length have none."""
@@ -144,7 +149,7 @@ class _Speller:
 def _automaton(term: Term, budget: Budget) -> list[_State]:
     """Return the states of a term over characters, beginning with the start."""
     start = frozenset([chain(term, one_of([WIDE + 1]))])
-    states = {start: _State(is_in_number=False)}
+    states = {start: _State()}
     waiting = [start]
     while waiting:
         state = states[readings := waiting.pop()]
@@ -158,7 +163,6 @@ def _automaton(term: Term, budget: Budget) -> list[_State]:
                 waiting.append(following)
             target = states[following]
             state.targets[target] = state.targets.get(target, 0) | mask
-            target.is_in_number &= not mask & ~_NUMERIC
     return list(states.values())
 
 

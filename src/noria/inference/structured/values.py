@@ -115,9 +115,9 @@ class Values:
                 patience = min(PATIENCE, self._detail.characters)
                 return pattern_string(patterns[0], least, most, patience, self._budget)
             if formats := [name for name in _all(parts, "format") if name in FORMATS]:
-                if (least, most) == (0, None):
+                if most is None:
                     return shared_format_string(formats[0])
-                return format_string(formats[0], least, most, self._budget)
+                return format_string(formats[0], most, self._budget)
         self._budget.spend(5 * (most or least))
         return subroutine(
             '"', CHARACTERS if (least, most) == (0, None) else repeat(CHARACTER, least, most), '"'
