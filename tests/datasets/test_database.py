@@ -30,6 +30,12 @@ def test_only_listed_values_of_the_same_type_are_admitted(database: Database, ar
         database.admit(ANN, SCRIPT, arguments)
 
 
+def test_an_approval_without_arguments_says_so(database: Database) -> None:
+    database.approve(replace(APPROVAL, choices={}))
+    with pytest.raises(NotAllowed, match="these arguments, only a run without any"):
+        database.admit(ANN, SCRIPT, {"age": 40})
+
+
 def test_a_revocation_ends_only_the_matching_grants(database: Database) -> None:
     database.approve(replace(APPROVAL, script=OTHER, accounts=(ANN, BOB)))
     assert database.revoke(ANN, OTHER) == 1

@@ -31,7 +31,7 @@ def _check(monkeypatch):
 async def work(hospital) -> None:
     for _ in range(8):
         await hospital.work(1)
-        if task := hospital.service._checker.task:
+        if task := hospital.service and hospital.service._checker.task:
             await asyncio.wait([task])
 
 
@@ -68,10 +68,49 @@ async def test_tighter_rules_hold_stored_results_that_no_person_has_released(tmp
         assert len(hospital.runs) == 3
 
 
-async def test_tighter_rules_hold_a_sealed_answer_that_no_node_has_taken(tmp_path, monkeypatch):
-    async def down(_):
-        raise ChainAccessError("gone")
+async def down(_):
+    raise ChainAccessError("gone")
 
+
+async def test_a_withheld_failure_that_is_sealed_stays_after_an_approval_of_more_fuel(tmp_path, monkeypatch):
+    async def fail(_):
+        return Outcome(None, "", 1)
+
+    async with open_hospital(tmp_path) as hospital:
+        hospital.script = fail
+        hospital.approve(fuel=10)
+        request = await hospital.ask()
+        with monkeypatch.context() as patch:
+            patch.setattr(hospital.access, "send", down)
+            await work(hospital)
+        hospital.database.review(hospital.entry(request).outcome, "withheld")
+        hospital.approve(fuel=20)
+        await work(hospital)
+        assert await hospital.state(request) == "open"
+
+
+@pytest.mark.long
+async def test_a_kill_at_any_step_lets_no_held_result_out_and_loses_no_harmless_one(tmp_path):
+    async with open_hospital(tmp_path, "smallest_group = 1000") as hospital:
+        hospital.approve(range(1, 2000))
+        held = []
+        for fuse in range(0, 1000, 13):
+            held.append(await hospital.ask(1 + fuse))
+            harmless = await hospital.ask(1000 + fuse)
+            hospital.fuse = fuse
+            await work(hospital)
+            is_last = hospital.fuse is not None
+            hospital.fuse = None
+            assert await states(hospital, held[-1], harmless) == ["review", "answered"]
+            hospital.database.review(hospital.entry(held[-1]).outcome, "withheld")
+            await hospital.work(3)
+            if is_last:
+                break
+        assert len(held) > 5
+        assert "answered" not in [await hospital.state(each) for each in held]
+
+
+async def test_tighter_rules_hold_a_sealed_answer_that_no_node_has_taken(tmp_path, monkeypatch):
     async with open_hospital(tmp_path) as hospital:
         hospital.approve([3])
         request = await hospital.ask(3)

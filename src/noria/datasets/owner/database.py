@@ -229,9 +229,8 @@ class Database:
                 }
                 run = each.id, key
                 if not own.keys() == asked.keys() == each.choices.keys():
-                    reason = (
-                        f"the owner has not approved these arguments, only {describe_choices(each.choices)}"
-                    )
+                    allowed = describe_choices(each.choices) if each.choices else "a run without any"
+                    reason = f"the owner has not approved these arguments, only {allowed}"
                 elif (
                     each.runs is not None
                     and each.used >= each.runs

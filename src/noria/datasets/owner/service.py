@@ -282,10 +282,11 @@ class Service:
         """Return whether the present rules allow an answer that is sealed, but that no node has taken."""
         try:
             permit, stored = self._admit(entry)
+            # With more fuel, a question that has failed is no longer linked to the outcome that was sealed.
+            stored = _unless_withheld(self._database.stored(entry.outcome) or stored)
         except NotAllowed:
             self._waits(entry, "its expiry; you have withdrawn its answer", is_busy=False)
             return False
-        stored = self._database.stored(entry.outcome) or stored
         if stored is not None and stored.review == "waiting":
             self._hold(entry, stored, permit)
             return False
@@ -309,9 +310,7 @@ class Service:
         if entry.script is None or entry.arguments is None:
             raise NotAllowed("the owner cannot read the question")
         permit = self._database.admit(entry.asker, entry.script, entry.arguments)
-        if (stored := self._database.outcome(permit.key)) and stored.review == "withheld":
-            raise NotAllowed("the owner has reviewed the result, and withholds it")
-        return permit, stored
+        return permit, _unless_withheld(self._database.outcome(permit.key))
 
     def _decide(self, entry: Entry) -> Reply | None:
         """Return the reply that the current rules give. Without one, start the script if it is its turn."""
@@ -407,3 +406,9 @@ class Service:
         if self._said.get(subject) != line:
             self._said[subject] = line
             self._say(line)
+
+
+def _unless_withheld(stored: Stored | None) -> Stored | None:
+    if stored is not None and stored.review == "withheld":
+        raise NotAllowed("the owner has reviewed the result, and withholds it")
+    return stored
