@@ -5,7 +5,7 @@ import dataclasses
 import json
 import shutil
 import tarfile
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -17,9 +17,11 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import open_wallet
 from noria.datasets.client.buyer import Buyer
 from noria.datasets.client.purchases import Purchases
+from noria.datasets.hub.calls import publish_call
 from noria.datasets.hub.views import read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
+from noria.datasets.running import run_script
 from noria.execution.system_contracts import HOSTING, MEMBERS, PORTAL
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.content import Content
@@ -37,6 +39,8 @@ from noria.node.storage.node_folder import NodeFolder
 from tests.cli.command import noria
 from tests.client.runtime import python_runtime
 from tests.compatibility import stored as reading
+from tests.datasets.chain import ASKER, OWNER, PRICE, data_chain
+from tests.datasets.hospital import Hospital
 from tests.execution.blocks import extend
 from tests.node.served import served
 
@@ -136,9 +140,16 @@ async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp
     assert len(heads) == 1
 
 
-async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(stored, access, monkeypatch):
+@pytest.fixture
+def private_folder(stored, tmp_path):
     [path] = (stored / reading.USER / "datasets").glob("*/cardio")
-    folder = PrivateFolder.open(path)
+    return PrivateFolder.open(shutil.copytree(path, tmp_path / "cardio"))
+
+
+async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(
+    stored, private_folder, access, monkeypatch
+):
+    folder = private_folder
     listing = read_listing(stored / "private-data" / "cardio.dataset")
     assert folder.listing() == listing
     assert listing.check(access.genesis_root, await read_set(access, folder.set)).requests == 1
@@ -153,7 +164,7 @@ async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(store
         database.tighten(folder.rules, False, 10)
         assert database.outcome(permit.key).review == "waiting"
         assert [each.action for each in database.decisions()] == ["tightened"]
-    assert PrivateFolder.open(path).listing() == listing
+    assert PrivateFolder.open(folder.path).listing() == listing
 
     monkeypatch.setenv("XDG_DATA_HOME", str(stored / "home" / ".local" / "share"))
     researcher = await asyncio.to_thread(open_wallet, stored / "researcher", create=False)
@@ -161,6 +172,30 @@ async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(store
     [question] = purchases.paths()
     outcome = await Buyer(access, researcher.key, print).look(purchases.load(question))
     assert json.loads(outcome.text) == ANSWER
+
+
+async def test_the_data_set_answers_unread_and_unchecked_as_its_old_rules_say(private_folder, tmp_path):
+    """One stored node makes no block final, so the folder is served on a new chain."""
+
+    async def run(permit):
+        limits = {"result_bytes": folder.rules.result_bytes, "fuel": permit.fuel}
+        return run_script(permit.script, permit.arguments, folder.source(), **limits)
+
+    async with data_chain(tmp_path / "node", automine=False) as chain:
+        folder = dataclasses.replace(private_folder, chain=chain.access.genesis_root, owner=OWNER.address)
+        hospital = Hospital(chain, folder)
+        hospital.script = run
+        with closing(hospital.database), ExitStack() as stack:
+            stack.callback(hospital.kill)
+            [approval] = hospital.database.approvals()
+            hospital.database.approve(dataclasses.replace(approval, accounts=(ASKER.address,)))
+            await hospital.transact(OWNER, publish_call(folder.data_hash, folder.listing().key, PRICE, "c"))
+            old, new = [await hospital.ask(age, script=approval.source, name="min_age") for age in (40, 65)]
+            await hospital.work(6)
+            assert json.loads((await hospital.reply(old)).text) == ANSWER
+            assert 0 < json.loads((await hospital.reply(new)).text)["patients"] < ANSWER["patients"]
+            assert [permit.arguments for permit in hospital.runs] == [{"min_age": 65}]
+            assert hospital.database.stored(hospital.entry(new).outcome).checked == 0
 
 
 async def test_the_backup_fits_the_application_on_the_chain(access, backup):

@@ -48,9 +48,11 @@ class Hospital:
         await self.access.send(sign_transaction(key, **fields, to=DATA_MARKET, value=value, data=data))
         await self.chain.mine()
 
-    async def ask(self, age=40, asker=ASKER, seconds=DAY, script=SCRIPT, sealed=None) -> views.Request:
+    async def ask(
+        self, age=40, asker=ASKER, seconds=DAY, script=SCRIPT, sealed=None, name="age"
+    ) -> views.Request:
         key, chain = new_key(), self.access.genesis_root
-        question = Question(script_hash(script), {"age": age}, public_key(key))
+        question = Question(script_hash(script), {name: age}, public_key(key))
         sealed = sealed or seal_question(
             question, public_key(self.folder.secret_key), chain, self.set, asker.address
         )
