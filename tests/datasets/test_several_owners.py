@@ -257,11 +257,45 @@ def test_python_pays_nothing_for_a_wrong_argument(study):
     for options in {"deadline_hours": 2}, {"max_price": "8"}:
         with pytest.raises(ValueError, match=r"3 to 168|units"):
             study.call(**options)
-    with pytest.raises(DataError, match="more than 4 NOR"):
+    with pytest.raises(DataError, match='more than 4 NOR: to agree, add max_price="5 NOR"'):
         study.call(max_price="4 NOR")
+    for arguments in {"age": {40}}, {"age": float("nan")}, {"age=": 40}:
+        with pytest.raises(ValueError, match=r"^arguments"):
+            try_data(study.files[0], study.script, arguments, node=study.url)
+    with pytest.raises(DataError, match=r'add arguments=\{"age": VALUE\}'):
+        try_data(study.files[0], study.script, node=study.url)
     with pytest.raises(ValueError, match="is empty"):
         ask_data([], study.script)
+    west = study.owners[2]
+    write_listing(west.file, msgspec.structs.replace(west.listing, chain=bytes(32)))
+    with pytest.raises(BadListing, match=r"with node=$"):
+        study.call()
     assert study.spent() == 0
+
+
+def test_python_names_its_own_arguments_in_its_advice(study):
+    study.fund(NOR)
+    with pytest.raises(DataError, match="repeat the call"):
+        study.call()
+    study.fund(100 * NOR)
+    study.ask()
+    study.owners[0].reply("refused")
+    study.ask()
+    lines = []
+    with pytest.raises(UnusableAnswers):
+        study.call(progress=lines.append)
+    assert "north: you have asked this before, and pay nothing; again=True pays for a new request" in lines
+
+
+def test_again_does_not_pay_anew_for_an_answer_that_was_never_printed(study):
+    north, south, _ = study.owners
+    study.ask()
+    study.answer(north)
+    south.reply("refused")
+    assert study.ask().stdout == ""
+    study.use(north)
+    assert study.ask("--again").stdout == "0\n"
+    assert study.counts() == [1]
 
 
 def test_a_waiting_researcher_learns_what_silence_can_mean(study):

@@ -54,6 +54,7 @@ def test_a_small_group_keeps_all_counts_in_the_hospital(folder, tmp_path):
 
 
 def test_a_record_that_fits_no_group_is_not_left_out_silently(folder, tmp_path):
-    (tmp_path / "patients.csv").write_text((folder / "north/patients.csv").read_text() + "north-0,50,,1,120,0\n")
+    records = (folder / "north/patients.csv").read_text()
+    (tmp_path / "patients.csv").write_text(records + "north-0,50,,1,120,0\n")
     with pytest.raises(ValueError, match="unknown code"):
         result_in(tmp_path)

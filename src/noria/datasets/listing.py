@@ -14,6 +14,7 @@ from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
 from noria.datasets.hub.views import Published
+from noria.datasets.wording import COMMAND, Wording
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.hashes import blake3
 from noria.primitives.text import as_utf8
@@ -65,11 +66,11 @@ class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """The data set's note on chain: its name, and a hash that covers the whole listing."""
         return f"{self.name} {blake3(msgspec.json.encode(self, order='deterministic')).hex()}"
 
-    def check(self, chain: bytes, published: Published | None) -> Published:
+    def check(self, chain: bytes, published: Published | None, wording: Wording = COMMAND) -> Published:
         """Return the data set that this chain shows under the listing's id, or raise `BadListing`."""
         if chain != self.chain:
             raise BadListing(
-                f"the data set {self.name} is on another chain: name one of its nodes with --node"
+                f"the data set {self.name} is on another chain: name one of its nodes with {wording.node}"
             )
         if published is None or published.note != self.note:
             raise BadListing(

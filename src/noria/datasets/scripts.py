@@ -15,6 +15,7 @@ import regex
 
 from noria.datasets.arguments import canonical
 from noria.datasets.errors import DataError
+from noria.datasets.wording import COMMAND, Wording
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.types import Hash32
@@ -70,7 +71,7 @@ def script_hash(script: bytes) -> Hash32:
     return blake3(b"noria/data/script/1" + script)
 
 
-def check_arguments(script: bytes, names: Collection[str]) -> None:
+def check_arguments(script: bytes, names: Collection[str], wording: Wording = COMMAND) -> None:
     """Raise `BadScript` unless the ``main`` of an approvable script takes exactly such arguments."""
     main = _main(parse_quietly(script))
     given = main.args
@@ -85,7 +86,8 @@ def check_arguments(script: bytes, names: Collection[str]) -> None:
     if unknown := [name for name in names if name not in known and given.kwarg is None]:
         raise BadScript(f"main({', '.join(known)}) has no argument {unknown[0]!r}: correct the name")
     if missing := [name for name in required if name not in names]:
-        raise BadScript(f"main({', '.join(known)}) needs a value for {missing[0]!r}: add {missing[0]}=VALUE")
+        advice = wording.argument % missing[0]
+        raise BadScript(f"main({', '.join(known)}) needs a value for {missing[0]!r}: add {advice}")
 
 
 def reads_clock(script: bytes, arguments: Mapping[str, Any]) -> bool:

@@ -100,9 +100,10 @@ async def buy_answers(
     """
     chain = access.genesis_root
     published = [
-        each.listing.check(chain, await read_set(access, each.listing.set)) for each in inquiry.data_sets
+        each.listing.check(chain, await read_set(access, each.listing.set), inquiry.wording)
+        for each in inquiry.data_sets
     ]
-    buyer = Buyer(access, key, report)
+    buyer = Buyer(access, key, report, inquiry.wording)
     purchases = Purchases(chain, key.address)
 
     async def purchase_of(data_set: DataSet, data: Published) -> Purchase:
@@ -121,7 +122,7 @@ async def buy_answers(
         if not terms.again and kind == "unsent" and number > 1:  # Only --again pays for a further one.
             return purchases.open(*question, number - 1, title)
         if is_repeat:
-            hint = "; --again pays for a new request" if is_renewable else ""
+            hint = f"; {inquiry.wording.again} pays for a new request" if is_renewable else ""
             report(f"{data_set.prefix}you have asked this before, and pay nothing{hint}")
         return purchase
 
@@ -143,8 +144,10 @@ def mark_seen(answers: Mapping[str, DataAnswer], terms: Terms) -> None:
     ended = [answer for answer in answers.values() if answer.outcome != "open"]
     if terms.again and len(ended) < len(answers):
         return  # The user will repeat this very command to collect the rest, and that must be free.
+    is_whole = all(answer.outcome == "answer" for answer in answers.values())
     for answer in ended:
-        answer.purchase.remember("shown", answer.outcome.encode())
+        if is_whole or answer.outcome != "answer":  # A part of the results is not shown.
+            answer.purchase.remember("shown", answer.outcome.encode())
 
 
 def require_all(answers: Mapping[str, DataAnswer], *, accept_flagged: bool = False) -> None:

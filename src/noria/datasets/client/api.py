@@ -19,6 +19,7 @@ from noria.datasets.client.trying import DataTrial, run_trials
 from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN
 from noria.datasets.scripts import check_arguments, read_approvable
 from noria.datasets.trials.doubts import doubts_before_asking
+from noria.datasets.wording import PYTHON
 from noria.primitives.amounts import parse_amount
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import FUEL_MAX
@@ -160,10 +161,22 @@ def _read_inquiry(
         raise ValueError("data_sets is empty: name at least one .dataset file")
     found = read_data_sets([Path(file) for file in files])
     source = read_approvable(Path(script))
-    typed = [f"{name}={canonical(value)}" for name, value in (arguments or {}).items()]
-    inquiry = Inquiry(found, Path(script), source, typed)
-    check_arguments(source, inquiry.arguments)
+    typed = [_as_typed(name, value) for name, value in (arguments or {}).items()]
+    inquiry = Inquiry(found, Path(script), source, typed, PYTHON)
+    check_arguments(source, inquiry.arguments, PYTHON)
     return inquiry
+
+
+def _as_typed(name: object, value: object) -> str:
+    if not isinstance(name, str) or not name.isidentifier():
+        raise ValueError(f'arguments has the key {name!r:.60}: use names, as in {{"min_age": 40}}')
+    try:
+        return f"{name}={canonical(value)}"
+    except (TypeError, ValueError, RecursionError):
+        raise ValueError(
+            f"arguments[{name!r}] has no form in JSON: use Python's own finite numbers, texts, truth values, "
+            "None, lists and dictionaries"
+        ) from None
 
 
 def _reporter(progress: Callable[[str], None] | None) -> Callable[[str], None]:

@@ -24,6 +24,7 @@ from noria.datasets.hub.calls import (
     expire_call,
 )
 from noria.datasets.hub.views import Published, Request, State, read_owed, read_reply, read_request, read_set
+from noria.datasets.wording import COMMAND, Wording
 from noria.execution.system_contracts import DATA_MARKET
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -85,8 +86,13 @@ def explain_silence(account: Address) -> str:
 class Buyer:
     """Pays and collects for one account. `report` receives each step, and the reason for each wait."""
 
-    def __init__(self, access: ChainAccess, key: PrivateKey, report: Callable[[str], None]) -> None:
-        self._access, self._key, self._report = access, key, report
+    def __init__(
+        self, access: ChainAccess, key: PrivateKey, report: Callable[[str], None], wording: Wording = COMMAND
+    ) -> None:
+        self._access = access
+        self._key = key
+        self._report = report
+        self._wording = wording
         self._said: list[str] = []
 
     async def look(self, purchase: Purchase) -> Outcome:
@@ -156,7 +162,8 @@ class Buyer:
                 await self._access.wait_head(head.number, POLL_SECONDS)
             except ChainAccessError as error:
                 if error.is_final or not wait or time.monotonic() > last_success + OUTAGE_SECONDS:
-                    raise DataError(f"{error}; repeat the command, which never pays twice") from None
+                    advice = f"repeat the {self._wording.action}, which never pays twice"
+                    raise DataError(f"{error}; {advice}") from None
                 self._report_news([f"trying again: {error}"])
                 await asyncio.sleep(POLL_SECONDS)
 
@@ -202,7 +209,7 @@ class Buyer:
             price = exact_amount(data.price)
             raise DataError(
                 f"{order.prefix}an answer costs {price}, more than {exact_amount(order.price_max)}: "
-                f'to agree, add --max-price "{price}"'
+                f"to agree, add {self._wording.max_price % price}"
             )
         return data
 
@@ -247,5 +254,6 @@ class Buyer:
             cause = "the owner has not answered; its service may be off, busy, or waiting for a review"
         return (
             f"request {request.number} waits: {cause}. Without an answer, you get your money back after "
-            f"{format_time(request.deadline)}. You can press Ctrl-C, and repeat the command later."
+            f"{format_time(request.deadline)}. You can press Ctrl-C, "
+            f"and repeat the {self._wording.action} later."
         )

@@ -10,6 +10,7 @@ from typing import Any
 
 from noria.datasets.arguments import parse_arguments
 from noria.datasets.listing import BadListing, Listing, read_listing
+from noria.datasets.wording import COMMAND, Wording
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
@@ -48,6 +49,7 @@ class Inquiry:
     script: Path
     source: bytes
     typed: Sequence[str]
+    wording: Wording = COMMAND
 
     @property
     def arguments(self) -> dict[str, Any]:

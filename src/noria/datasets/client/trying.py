@@ -76,7 +76,7 @@ def run_trials(
     with closing(LoopThread()) as thread:
         unchecked = thread.run(lambda: _unconfirmed(inquiry.data_sets, node, warn))
     for data_set in unchecked:
-        report(f"no node of its chain answers, so {data_set.path} is unchecked; `noria data ask` checks it")
+        report(f"no node of its chain answers, so {data_set.path} is unchecked; it is checked before you pay")
     trials = {each.label: _run_trial(inquiry, each, fuel, warn, show_log) for each in inquiry.data_sets}
     for trial in trials.values():
         if found := _TUPLE_KEY.search(trial.text):

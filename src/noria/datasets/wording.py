@@ -1,0 +1,19 @@
+"""How advice names a researcher's options: as those of a command, or as the arguments of a function."""
+
+from dataclasses import dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True)
+class Wording:
+    """The parts of messages that differ. In `max_price` and `argument`, ``%s`` is the price or the name."""
+
+    action: str
+    again: str
+    node: str
+    max_price: str
+    argument: str
+
+
+COMMAND: Final = Wording("command", "--again", "--node", '--max-price "%s"', "%s=VALUE")
+PYTHON: Final = Wording("call", "again=True", "node=", 'max_price="%s"', 'arguments={"%s": VALUE}')
