@@ -161,6 +161,7 @@ DATED = [
     "return now()",
     "day = date.today(); return day.year - born.year - ((day.month, day.day) < (born.month, born.day))",
     "import time as clock; return clock.localtime().tm_year",
+    "return time.localtime()[0] - born",
     "return Row()",
     "return born.Timestamp('now')",
 ]
@@ -168,6 +169,10 @@ UNDATED = [
     "start = time.time(); return time.time() - start",
     "start = time.perf_counter(); return time.perf_counter() - start",
     "start = moment.now(); return (moment.now() - start).total_seconds()",
+    "start = moment.now().replace(microsecond=0); return moment.now().replace(microsecond=0) - start",
+    "start = 1000 * moment.now().timestamp(); return 1000 * moment.now().timestamp() - start",
+    "laps = [moment.now()]; return moment.now() - laps[0]",
+    "start = time.time(); return {'at': time.time(), 'ms': round(1000 * (time.time() - start))}",
     "end = time.time() + 1\n    while time.time() < end: pass",
     "print(f'{moment.now():%H:%M} began'); logging.info('%s', time.strftime('%X'))",
     "return time.gmtime(born), time.strftime('%Y', born), born.now, born.today()",

@@ -160,7 +160,11 @@ class _Flow:
                 return True
             case ast.Call(ast.Name("int" | "float" | "round"), [inner, *_]):
                 return self.is_reading(inner)
-            case ast.Call(ast.Attribute(inner, "timestamp")) | ast.BinOp(inner, _, ast.Constant()):
+            case ast.Call(ast.Attribute(inner, "timestamp")) | ast.List([inner]) | ast.Subscript(inner):
+                return self.is_reading(inner)
+            case ast.Call(ast.Attribute(inner, "replace"), [], [ast.keyword("microsecond" | "tzinfo")]):
+                return self.is_reading(inner)
+            case ast.BinOp(inner, _, ast.Constant()) | ast.BinOp(ast.Constant(), ast.Mult(), inner):
                 return self.is_reading(inner)
             case ast.Call(function):
                 return self.is_date(function)
