@@ -128,7 +128,8 @@ class _Group:
                 self._comparisons.append(Comparison(sample, pairs, head, rows))
 
     def finish(self) -> list[str]:
-        return [note for comparison in self._comparisons for note in comparison.finish(self.excerpt)]
+        notes = [note for comparison in self._comparisons for note in comparison.finish(self.excerpt)]
+        return notes + self.excerpt.doubts()
 
 
 def _read_sample(files: Iterable[_File]) -> dict[tuple[str, ...], Excerpt]:

@@ -21,7 +21,7 @@ NEEDING = {
     *("send", "program publish", "oracle post", "oracle fund", "oracle claim", "oracle mirror"),
     *("child deposit", "child withdraw", "child claim", "child leave", "child force", "child deliver"),
     *("child collect", "child follow", "child retire"),
-    *("data ask", "data publish", "data serve", "data price", "data close"),
+    *("data ask", "data serve", "data price", "data close"),
     *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close", "app exec"),
 }
 """They act for an account that has money or owns something."""
@@ -33,6 +33,7 @@ BEGINNING = {
     "oracle serve": ("source.json", "source.json --feed T"),
     "oracle ask": ("source.json", None),
     "oracle publish": ("source.json", None),
+    "data publish": ("a.csv", "--resume cardio --folder sets"),
     "data requests": ("", "--refund"),
     "app list": ("", None),
     "child status": ("shop", None),
@@ -51,6 +52,7 @@ WITHOUT_WALLET = {
     *("run", "example", "price", "web", "court show", "receipt verify", "program inspect", "program list"),
     *("runtime list", "runtime install", "runtime export", "runtime import", "runtime verify"),
     *("data try", "data approve", "data revoke", "data release", "data log", "data list"),
+    *("data sample", "data script", "data rules"),
     *("app run", "app status", "app get", "model import", "model install", "model list", "model remove"),
     *("account new", "account list", "account import", "mine", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),

@@ -14,6 +14,7 @@ COMMANDS: Final[dict[str, Lazy]] = {
     "requests": Lazy(
         "data.ask:requests", "List your questions with their answers, and collect refunds.", "Researchers"
     ),
+    "sample": Lazy("data.sample:sample", "Invent a public sample in the form of your data.", "Owners"),
     "publish": Lazy(
         "data.offer:publish", "Offer a data set, and write the file that researchers need.", "Owners"
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -20,12 +20,14 @@ from noria.cli.data.owner_options import (
     owner_key,
     published,
 )
+from noria.cli.data.sample import agreed_sample, checked_sample
 from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, amount_option, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import confirm, note, show, warn
+from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
 from noria.datasets.hub.calls import close_call, publish_call, set_price_call
 from noria.datasets.hub.views import Published, read_fee, read_set
 from noria.datasets.listing import write_listing
@@ -34,10 +36,10 @@ from noria.datasets.owner.private_folder import (
     PrivateFolder,
     check_simulation,
     create_folder,
+    earlier_sample,
     parent_of,
 )
 from noria.datasets.owner.rules import read_rules
-from noria.datasets.sample import check_sample
 from noria.execution.system_contracts import DATA_MARKET
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -48,6 +50,7 @@ app = typer.Typer()
 
 @app.command(
     epilog=examples(
+        "noria data publish patients.csv --rules rules.toml",
         "noria data publish patients.csv --sample invented.csv --rules rules.toml",
         "noria data publish --resume cardio",
     )
@@ -59,7 +62,8 @@ def publish(
         Path | None, typer.Argument(exists=True, help="The real records: a file or a folder.")
     ] = None,
     sample: Annotated[
-        Path | None, typer.Option(exists=True, help="Invented records in the same form; public.")
+        Path | None,
+        typer.Option(exists=True, help="Invented records in the same form; public.", show_default="invented"),
     ] = None,
     rules: Annotated[Path, typer.Option(help="File with the name, price and rules.")] = Path("rules.toml"),
     resume: Annotated[
@@ -68,19 +72,21 @@ def publish(
     output: Annotated[
         Path | None, typer.Option(help="The file to share.", show_default="NAME.dataset")
     ] = None,
+    yes: YesOption = False,
     options: OwnerOptions,
     keys: KeyOptions,
     json_output: JsonOption = False,
 ) -> None:
     """Offer a data set, and write the file that researchers need.
 
-    The records stay in a private folder on this machine. A repeated command registers nothing twice.
+    Without --sample, it invents one and asks for your consent. The records stay in a private folder on this
+    machine. A repeated command registers nothing twice.
     """
-    if (data is None, sample is None) != (resume is not None,) * 2:
-        raise BadArgument("give the data with --sample and --rules, or only --resume NAME")
+    if (data is None) == (resume is None) or (sample and not data):
+        raise BadArgument("give the data with --rules and any --sample, or only --resume NAME")
     known = None if resume is None else open_folder(resume, options)
     wanted = known.rules if known else read_rules(rules)[0]
-    key = owner_key(known, keys) if known else keys.key()
+    key = owner_key(known, keys) if known else keys.key(create=True)
     output = output or Path(f"{wanted.name}.dataset")
     if output.suffix != ".dataset":
         raise BadArgument(f"--output {output} must end with .dataset, so that it replaces no other file")
@@ -92,14 +98,15 @@ def publish(
             if not known and not await covered_fuel(access, wanted, wanted.price):
                 raise CommandError(f"the price does not cover the gas of an answer: raise it in {rules}")
             if folder is None:
-                assert data and sample  # noqa: PT018
-                files, warnings = check_sample(data, sample)
-                for warning in warnings:
-                    warn(warning)
-                folder = create_folder(
-                    options.folder or parent_of(chain), data, files, rules, chain, key.address
-                )
+                assert data is not None
+                parent = options.folder or parent_of(chain)
+                if sample:
+                    files = checked_sample(data, sample)
+                else:
+                    files = earlier_sample(parent, wanted.name) or agreed_sample(data, yes)
+                folder = create_folder(parent, data, files, rules, chain, key.address)
             folder.check_chain(chain, options.node)
+            await _fund_new_account(access, key)
             listing = folder.listing()
             call = publish_call(listing.data_hash, listing.key, listing.price, listing.note)
             entry = await _bring_about(access, key, folder, call, lambda _: True)
@@ -179,6 +186,14 @@ def close(
         f"The copy of the data and the log stay in {folder.path} until you delete it."
     )
     _show(json_output, text, asyncio.run(run()))
+
+
+async def _fund_new_account(access: ChainAccess, key: PrivateKey) -> None:
+    """Draw on the network's faucet. Without one, the transaction's own error names the amounts."""
+    if not await access.balance(key.address):
+        with suppress(NoFaucet):
+            await faucet(access, key.address)
+            note(f"the faucet sent {exact_amount(FAUCET_WEI)} to {checksum_address(key.address)}")
 
 
 async def _bring_about(

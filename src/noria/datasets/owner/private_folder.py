@@ -113,6 +113,12 @@ def find_folders(parent: Path | None) -> list[Path]:
     return sorted(file.parent for file in found if NAME.fullmatch(file.parent.name))
 
 
+def earlier_sample(parent: Path, name: str) -> dict[str, bytes] | None:
+    """Return the sample of the private folder of this name, if an earlier command has made one."""
+    path = parent / name
+    return PrivateFolder.open(path).listing().sample if (path / _SECRETS).exists() else None
+
+
 def create_folder(
     parent: Path, data: Path, sample: dict[str, bytes], rules_file: Path, chain: Hash32, owner: Address
 ) -> PrivateFolder:

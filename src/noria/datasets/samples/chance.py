@@ -12,6 +12,7 @@ from typing import Final
 from noria.datasets.samples.excerpt import Place
 from noria.datasets.samples.matching import Agreement, Matching, equal_pairs
 from noria.datasets.samples.people import GROUP
+from noria.datasets.tables.forms import is_missing
 from noria.datasets.tables.table import Block
 
 TRIES: Final = 20
@@ -81,6 +82,8 @@ class Judge:
                 for cell, number in column.counts.items()
                 if number > 1
             }
+            # Cells are often missing together, and two gaps tell nothing of a person.
+            common |= dict.fromkeys(filter(is_missing, set(column.cells)), 1.0)
             shares.append([common.get(cell, rare) for cell in column.cells])
         return shares
 

@@ -20,6 +20,7 @@ from noria.datasets.tables.table import Block, Table
 LIMIT: Final = 0.002
 """Matches with a smaller chance are copies."""
 NEAR_LIMIT: Final = 1e-7
+MOST: Final = 0.7
 BANDS: Final = 16
 """To find changed numbers and dates, a column is cut into bands with equally many records."""
 REMEDY: Final = "Everybody can read the sample: write invented records, or let `noria data sample` do it"
@@ -70,7 +71,7 @@ class Comparison:
             raise BadSample(f"{self._describe(equal)}. {REMEDY}")
         notes = []
         for copies in judge.copies(LIMIT):
-            if copies.is_certain:
+            if copies.is_certain or self._is_nearly_all(copies):
                 raise BadSample(f"{self._describe(copies)}, which chance does not explain. {REMEDY}")
             if 2 * copies.count > len(self._sample.places):
                 notes = [f"{self._describe(copies)}: share the sample only if these values identify nobody"]
@@ -79,6 +80,11 @@ class Comparison:
         if data.share > 0.2:
             self._refuse_near_copies(data, excerpt, keys)
         return notes
+
+    def _is_nearly_all(self, copies: Copies) -> bool:
+        """Return whether most of the sample is real, however its columns depend on each other."""
+        has_most_rows = copies.count >= max(5, MOST * len(self._sample.places))
+        return has_most_rows and sum(copies.agreement) >= MOST * len(copies.agreement)
 
     def _check_unique_values(self, ours: int, column: Column) -> list[str]:
         values = {cell for cell in column.cells if not is_missing(cell)}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from pathlib import Path
@@ -14,6 +15,8 @@ from noria.datasets.tables.table import Block, Table, to_block
 ROWS_MAX: Final = 20_000
 CELLS_MAX: Final = 300_000
 CHARACTERS_MAX: Final = 16 << 20
+
+_TOTAL: Final = re.compile(r"(grand )?totals?:?|sum(me)?:?|(ins)?gesamt:?|totale?|totaal", re.IGNORECASE)
 
 Place: TypeAlias = tuple[Path, int]
 """A file and a line."""
@@ -41,6 +44,8 @@ class Excerpt:
         All rows that were offered.
     share
         The chance of a row to be kept.
+    total
+        A line that ends a table, and seems to add up the others.
     """
 
     def __init__(self, table: Table, *, keeps_all: bool = False) -> None:
@@ -52,12 +57,14 @@ class Excerpt:
         self._keeps_all = keeps_all
         self._chance = random.Random(0)
         self.size = 0
+        self.total: Place | None = None
 
     def add(self, block: Block, place: Place) -> None:
         """Offer more rows."""
         path, line = place
         length = len(block[0])
         self.count += length
+        self._find_total(block, place)
         for index in self._choose(length, self.share):
             row = tuple([column[index] for column in block])
             if content := "".join(row).strip():
@@ -71,6 +78,24 @@ class Excerpt:
             self.places = [self.places[index] for index in kept]
             self.size //= 2
             self.share /= 2
+
+    def _find_total(self, block: Block, place: Place) -> None:
+        path, line = place
+        if self.total and self.total[0] == path:
+            self.total = None
+        for index in range(len(block[0]))[-3:]:
+            label = next((column[index] for column in block if column[index].strip()), "")
+            if _TOTAL.fullmatch(label.strip()) and not any(column.count(label) > 1 for column in block):
+                self.total = path, line + index
+
+    def doubts(self) -> list[str]:
+        """Return warnings of what a script would take for a record."""
+        if self.total is None:
+            return []
+        path, line = self.total
+        return [
+            f"line {line} of {path} seems to be a total, which a script would count as a record: remove it"
+        ]
 
     def _choose(self, length: int, share: float) -> list[int]:
         if share == 1:

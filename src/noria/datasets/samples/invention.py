@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import tempfile
 from collections import Counter
@@ -19,9 +18,9 @@ from noria.datasets.samples.writing import Invented, can_write, write_file
 from noria.datasets.tables.formats import refuse_unreadable
 from noria.datasets.tables.reading import read_tables
 from noria.datasets.tables.table import UnknownFormat
-from noria.primitives.hashes import blake3
 
 ROWS: Final = 100
+ROWS_MIN: Final = 10
 ROWS_MAX: Final = 10_000
 FILES_MAX: Final = 32
 """The sample shows the files' names. In a larger folder they may well be those of people."""
@@ -46,8 +45,11 @@ class InventedSample:
                 file.write(content)
 
 
-def invent_sample(data: Path, rows: int = ROWS) -> InventedSample:
-    """Invent `rows` records for each table of a file or folder. The same data gives the same records.
+def invent_sample(data: Path, rows: int = ROWS, seed: int | None = None) -> InventedSample:
+    """Invent `rows` records for each table of a file or folder.
+
+    Give a `seed` only for a sample that stays private. Whoever knows it can see which of the drawn values
+    were dropped because a record has them.
 
     Raises
     ------
@@ -59,21 +61,23 @@ def invent_sample(data: Path, rows: int = ROWS) -> InventedSample:
         refuse_unreadable(name, path)
     if len(files) > FILES_MAX:
         raise DataError(
-            f"a sample would show the names of all {len(files):,} files in {data}: join their tables, or write "
-            "a sample yourself and give it with --sample"
+            f"a sample would show the names of all {len(files):,} files in {data}: join their tables, or "
+            "write a sample yourself and give it with --sample"
         )
     excerpts = {name: _read(name, path) for name, path in files.items()}
-    for attempt in range(ATTEMPTS):
+    chance = random.SystemRandom() if seed is None else random.Random(seed)
+    doubts = [doubt for name in files for excerpt in excerpts[name] for doubt in _doubts(name, excerpt)]
+    for _ in range(ATTEMPTS):
         keys: dict[str, list[str]] = {}
         tables = {
-            name: _invent(name, path, excerpts[name], rows, attempt, keys) for name, path in files.items()
+            name: _invent(name, path, excerpts[name], rows, chance, keys) for name, path in files.items()
         }
-        sample = InventedSample({name: write_file(name, tables[name]) for name in files}, tables, [])
+        sample = InventedSample({name: write_file(name, tables[name]) for name in files}, tables, doubts)
         try:
-            sample.warnings.extend(_check(data, sample))
+            _check(data, sample)
         except BadSample as error:
             # An invented record can resemble a real one by bad luck.
-            problem = str(error).split(". ")[0].split(": ")[0]
+            problem = str(error).split(". ")[0].split(": ")[0].split(", so a script")[0]
         else:
             return sample
     raise DataError(
@@ -100,12 +104,17 @@ def _read(name: str, path: Path) -> list[Excerpt]:
 
 
 def _invent(
-    name: str, path: Path, excerpts: list[Excerpt], rows: int, attempt: int, keys: dict[str, list[str]]
+    name: str,
+    path: Path,
+    excerpts: list[Excerpt],
+    rows: int,
+    chance: random.Random,
+    keys: dict[str, list[str]],
 ) -> list[Invented]:
     """Invent a file's tables. `keys` has the people's numbers so far, so that the tables can be joined."""
     invented = []
     for excerpt, table in zip(excerpts, read_tables(name, path), strict=True):
-        inventors = _inventors(excerpt, rows, attempt) if excerpt.places else []
+        inventors = _inventors(excerpt, rows, chance) if excerpt.places else []
         offers = [set(inventor.offers) for inventor in inventors]
         counts: list[Counter[str]] = [Counter() for _ in inventors]
         for block in table.blocks:
@@ -115,13 +124,12 @@ def _invent(
         for column, inventor, count in zip(excerpt.table.columns, inventors, counts, strict=False):
             cells = inventor.choose(count, is_key=is_key(column))
             columns.append(keys.setdefault(column, cells) if is_key(column) else cells)
-        invented.append(Invented(excerpt.table, list(map(list, zip(*columns, strict=True)))))
+        taken = [inventor.taken(cells) for inventor, cells in zip(inventors, columns, strict=True)]
+        invented.append(Invented(excerpt.table, list(map(list, zip(*columns, strict=True))), taken))
     return invented
 
 
-def _inventors(excerpt: Excerpt, rows: int, attempt: int) -> list[ColumnInventor]:
-    # Whoever knew the seed could see which offers were dropped because a record has them.
-    chance = random.Random(blake3(json.dumps([attempt, excerpt.columns]).encode()))
+def _inventors(excerpt: Excerpt, rows: int, chance: random.Random) -> list[ColumnInventor]:
     people = People(excerpt)
     return [
         ColumnInventor(people.cells(column), excerpt.forms[column], people.shared(column), rows, chance)
@@ -129,14 +137,17 @@ def _inventors(excerpt: Excerpt, rows: int, attempt: int) -> list[ColumnInventor
     ]
 
 
-def _check(data: Path, sample: InventedSample) -> list[str]:
-    """Check the sample like any other, and return the warnings that concern an invented one."""
+def _check(data: Path, sample: InventedSample) -> None:
+    """Check the sample like any other. Its warnings do not concern an invented one."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "sample")
         sample.write(path, as_folder=data.is_dir())
-        check_sample(data, path)
-    return [
-        f"the sample takes the first line of {name} for a header: make sure that it is no record"
-        for name, tables in sample.tables.items()
-        if any(each.table.is_header_doubtful for each in tables)
-    ]
+        try:
+            check_sample(data, path)
+        except BadSample as error:
+            raise BadSample(str(error).replace(str(path), "the sample")) from None
+
+
+def _doubts(name: str, excerpt: Excerpt) -> list[str]:
+    header = f"the sample takes the first line of {name} for a header: make sure that it is no record"
+    return [header] * excerpt.table.is_header_doubtful + excerpt.doubts()

@@ -42,7 +42,10 @@ def compare_layouts(real: Table, real_path: Path, fake: Table, fake_path: Path) 
     theirs, ours = real.layout.separator, fake.layout.separator
     if ours != theirs and ours and theirs:
         raise BadSample(f"{real_path} has {theirs!r} between cells and {fake_path} {ours!r}, {RISK}: use one")
-    return _compare_headers(real, real_path, fake, fake_path)
+    notes = _compare_headers(real, real_path, fake, fake_path)
+    if any(real.quoted) and not any(fake.quoted):
+        notes.append(f"only {real_path} has quotes around its cells: a script must use `csv` or pandas")
+    return notes
 
 
 def _format(layout: Layout) -> str:

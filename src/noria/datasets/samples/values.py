@@ -15,6 +15,8 @@ from noria.datasets.tables.forms import DateForm, Form, NumberForm, is_missing, 
 
 CATEGORIES_MAX: Final = 30
 """If a column has at most so many shared values, the sample has each of them."""
+FREE_MIN: Final = 5
+"""A column needs so many different values to be of use."""
 STRAY: Final = "other text"
 """Stands for rare texts in a column of numbers or dates."""
 
@@ -43,11 +45,17 @@ class ColumnInventor:
         self._known = shared | blanks or ({} if cells else {"": 1})
         self._musts = [*blanks, *(shared if len(shared) <= CATEGORIES_MAX else ())]
         rare = [cell for cell in cells if cell not in self._known]
-        self._rare_count = len(rare) if 20 * len(rare) > len(cells) else 0
+        # An invented number among a few codes, such as 0 and 1, would mean nothing.
+        has_codes = form.kind == "number" and len(counts) <= GROUP
+        self._rare_count = len(rare) if 20 * len(rare) > len(cells) and not has_codes else 0
+        if rare and not shared.keys() - blanks:
+            self._rare_count = max(len(rare), len(cells) // 10)
         values = [form.parse(cell) for cell in cells if not is_missing(cell)]
         if form.kind in ("number", "date") and None in values and all(map(form.fits, shared.keys() - blanks)):
             self._musts.append(STRAY)
-        draw = self._drawer([value for value in values if value is not None], rare)
+        # A shared value can be a code, such as -999, that lies far from the others.
+        usual = map(form.parse, rare) if len(rare) > 2 * GROUP else values
+        draw = self._drawer([value for value in usual if value is not None], rare)
         self.offers = list(dict.fromkeys(draw() for _ in range(4 * rows))) if self._rare_count else []
 
     def _drawer(self, values: list[float | datetime], rare: list[str]) -> Callable[[], str]:
@@ -56,13 +64,15 @@ class ColumnInventor:
             numbers = sorted(value for value in values if isinstance(value, float))
             digits = len(str(int(abs(numbers[len(numbers) // 2])))) if numbers else 1
             low, high = _bounds(numbers) or (10 ** (digits - 1) * (digits > 1), 10**digits - 1)
-            return lambda: form.write(self._chance.uniform(low, high))
+            decimals = 0 if all(number.is_integer() for number in numbers) else 300
+            return lambda: form.write(round(self._chance.uniform(low, high), decimals))
         if isinstance(form, DateForm):
             days = sorted(
                 (value - _EPOCH).total_seconds() / _DAY for value in values if isinstance(value, datetime)
             )
             first, last = _bounds(days) or (11_000, 18_000)
-            return lambda: form.write(_EPOCH + timedelta(days=self._chance.uniform(first, last)))
+            margin = " " * all(cell.startswith(" ") for cell in rare)
+            return lambda: margin + form.write(_EPOCH + timedelta(days=self._chance.uniform(first, last)))
         alphabets = _alphabets(rare)
         return lambda: "".join(map(self._chance.choice, alphabets))
 
@@ -71,7 +81,7 @@ class ColumnInventor:
         free = [offer for offer in self.offers if not 0 < counts[offer] < GROUP]
         if is_key or 10 * sum(counts[offer] == 1 for offer in self.offers) > 9 * len(self.offers):
             free = self._unused([offer for offer in self.offers if not counts[offer]])
-        elif 2 * len(free) < len(self.offers) and self._form.kind != "text":
+        elif len(free) < min(len(self.offers), FREE_MIN) and self._form.kind != "text":
             # The range is so full, as of ages, that any value is somebody's. So none tells of a person.
             free = self.offers
         elif not free:
@@ -83,6 +93,13 @@ class ColumnInventor:
         for row, cell in zip(self._chance.sample(range(self._rows), len(musts)), musts, strict=True):
             cells[row] = cell
         return cells
+
+    def taken(self, cells: list[str]) -> list[str]:
+        """Return the values of the finished column that were not drawn, but come from the data."""
+        values = {cell for cell in cells if cell in self._known and not is_missing(cell)}
+        return sorted(
+            values, key=lambda cell: (len(cell), cell) if self._form.kind == "number" else (0, cell)
+        )
 
     def _unused(self, free: list[str]) -> list[str]:
         """Return a different value for each row. If the data's range has too few, take longer ones."""

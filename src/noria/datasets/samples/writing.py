@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import io
 import json
 import zipfile
@@ -14,6 +13,7 @@ from typing import Final
 import openpyxl
 
 from noria.datasets.tables.delimited import ASCII, LEGACY
+from noria.datasets.tables.forms import is_missing
 from noria.datasets.tables.reading import PACKINGS, TEXT
 from noria.datasets.tables.records import ARRAY, LINES
 from noria.datasets.tables.table import Layout, Table
@@ -25,10 +25,11 @@ _ACCENTED: Final = "Inventé"
 
 @dataclass(frozen=True, slots=True)
 class Invented:
-    """Invented rows for a table of the data."""
+    """Invented rows for a table of the data. `taken` has each column's values that come from the data."""
 
     table: Table
     rows: list[list[str]]
+    taken: list[list[str]]
 
 
 def can_write(table: Table) -> bool:
@@ -66,13 +67,19 @@ def _encoded(invented: Invented) -> bytes:
 def _delimited(invented: Invented) -> str:
     table = invented.table
     layout = table.layout
-    text = io.StringIO()
-    text.writelines(_title(title, layout) + "\n" for title in table.titles)
-    rows = [table.columns] * table.has_header + invented.rows
-    if not layout.separator:
-        return text.getvalue() + "".join(row[0] + "\n" for row in rows)
-    csv.writer(text, delimiter=layout.separator, lineterminator="\n").writerows(rows)
-    return text.getvalue()
+    lines = [_title(title, layout) for title in table.titles]
+    for row in [table.columns] * table.has_header + invented.rows:
+        cells = zip(row, table.quoted, strict=False)
+        lines.append(layout.separator.join(_cell(cell, layout, is_quoted=quoted) for cell, quoted in cells))
+    return "\n".join(lines) + "\n"
+
+
+def _cell(text: str, layout: Layout, *, is_quoted: bool) -> str:
+    """Quote as the data does. The `csv` module cannot decide that for each column."""
+    needs_quotes = layout.separator and any(mark in text for mark in (layout.separator, '"', "\n"))
+    if needs_quotes or (is_quoted and not is_missing(text)) or (layout.separator == " " and not text):
+        return '"' + text.replace('"', '""') + '"'
+    return text
 
 
 def _title(title: str, layout: Layout) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import IO, Final
 
-from noria.datasets.tables.forms import form_of
+from noria.datasets.tables.forms import form_of, is_missing
 from noria.datasets.tables.table import HEAD_ROWS, Block, Layout, Table, find_header, to_block
 
 PIECE: Final = 1 << 17
@@ -83,6 +83,8 @@ def read_delimited(name: str, pieces: Iterator[str], layout: Layout) -> Table:
     lines = io.StringIO(first)
     head = list(islice(_rows(lines, layout.separator), HEAD_ROWS))
     table = find_header("", head, layout, may_have_header=bool(layout.separator or _TABLE.search(name)))
+    records = head[table.first_line - 1 :][:20]
+    table.quoted = [_is_quoted(cells, first) for cells in to_block(records, len(table.columns))]
     lines.seek(0)
     rows = _rows(lines, layout.separator)
     for _ in range(table.first_line - 1):
@@ -90,6 +92,11 @@ def read_delimited(name: str, pieces: Iterator[str], layout: Layout) -> Table:
     rest = filter(None, chain([lines.read()], pieces))
     table.blocks = (_block(piece, layout.separator, len(table.columns)) for piece in rest)
     return table
+
+
+def _is_quoted(cells: list[str], text: str) -> bool:
+    values = [cell for cell in cells if not is_missing(cell) and '"' not in cell]
+    return bool(values) and all(f'"{value}"' in text for value in values)
 
 
 def _rows(lines: io.StringIO, separator: str) -> Iterator[list[str]]:

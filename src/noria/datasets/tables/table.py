@@ -69,6 +69,8 @@ class Table:
         Whether nothing tells the header from a record.
     types
         In typed formats, the usual type of each column's values; `NoneType` if the first rows have none.
+    quoted
+        In a text, whether each column's values stand in quotes.
     """
 
     name: str
@@ -79,6 +81,7 @@ class Table:
     has_header: bool = True
     is_header_doubtful: bool = False
     types: list[type] = field(default_factory=list)
+    quoted: list[bool] = field(default_factory=list)
 
     @property
     def first_line(self) -> int:
