@@ -3,6 +3,7 @@
 import csv
 import json
 import random
+import re
 import textwrap
 import warnings
 from datetime import date, timedelta
@@ -68,13 +69,16 @@ def invent(path, seed, size):
         table.writerows(rows)
 
 
-def run(body, path):
+def run(body, path, reading=None):
     """Return the last line's value as the sandbox converts it, the script and its arguments."""
     *steps, last = body.split("\n")
-    reading = CSV if "rows" in body.replace("iterrows", "").replace('"rows"', "") else PANDAS
+    if reading is None:
+        reading = CSV if "rows" in body.replace("iterrows", "").replace('"rows"', "") else PANDAS
     text = reading + "\n".join([*steps, last if "return " in last else f"return {last}"])
     arguments = {name: value for name, value in ARGUMENTS.items() if f"${name}" in text}
-    script = PRELUDE.format(parameters=", ".join(arguments)) + textwrap.indent(text.replace("$", ""), "    ")
+    script = PRELUDE.format(parameters=", ".join(arguments)) + textwrap.indent(
+        re.sub(r"\$(?=[a-z])", "", text), "    "
+    )
     names = {"PATH": path}
     exec(script, names)
     with warnings.catch_warnings(action="ignore"):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.datasets.disclosure import counts, subsets, values
-from noria.datasets.disclosure.contents import read_contents
+from noria.datasets.disclosure.contents import quote, read_contents
 from noria.datasets.disclosure.evidence import Evidence
 from noria.datasets.disclosure.question import read_question
 from noria.datasets.errors import DataError
@@ -20,6 +20,7 @@ _RULES: Final = (
     values.find_rare_dates,
     values.find_rare_labels,
     subsets.find_small_groups,
+    subsets.find_small_selections,
     subsets.find_small_ranges,
     values.find_rare_numbers,
     counts.find_small_counts,
@@ -64,4 +65,6 @@ def find_risks(
     lines = [f"{place}: {reason}" for place, reason in list(reasons.items())[:REASONS_MAX]]
     if more := len(reasons) - len(lines):
         lines.append(f"and {more} more {'places' if more > 1 else 'place'} in the result")
+    if lines and (names := evidence.census.person_columns):
+        lines.append(f"all rows with the same {quote(min(names))} count as one record")
     return lines

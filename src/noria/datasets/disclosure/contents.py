@@ -19,8 +19,10 @@ Path = tuple[str | int, ...]
 _PARTS: Final = re.compile(
     r"(?P<date>(?<![\w.-])(?:\d{4}-[01]\d(?:-[0-3]\d)?(?![\d-]|\.\d)|\d\d?[./-]\d\d?[./-]\d{4}\b))"
     r"(?P<time>[T ]\d\d:\d\d[\d:.+Z]*)?"
-    rf"|(?P<bound>(?:[<>≤≥]=?|than|under|below|least) ?)?(?<![A-Za-z\d])(?<!\d\.)(?P<number>{NUMBER.pattern})"
-    r"(?P<unit> ?%|\+|-\d+\b)?",
+    r"|(?P<bound>(?:[<>≤≥]=?|than|under|below|least) ?)?(?<![A-Za-z\d])(?<!\d\.)(?P<number>"
+    r"(?<!\d,)(?:(?P<english>[1-9]\d{0,2}(?:,\d{3})+(?:\.\d+)?)|(?P<german>(?:[1-9]\d{0,2}(?:\.\d{3})+|\d+),\d+))"
+    rf"(?![,.]?\d)|{NUMBER.pattern})"
+    r"(?P<unit> ?%|\+|-(?P<end>\d+(?:\.\d+)?)\b)?",
     re.ASCII,
 )
 _INTERVAL: Final = re.compile(r"[(\[]-?[\d.]+, (-?[\d.]+|inf)[)\]]")
@@ -201,13 +203,26 @@ def _read_text(contents: Contents, text: str, place: Place, *, is_label: bool) -
         if part["date"]:
             time = part["time"] or ""
             contents.dates.append(Text(place, part["date"] + time * bool(time.strip("T 0:.+Z")), is_label))
+        elif part["end"] and not (is_label or part["bound"]):
+            # "40-97" spans the quartiles or the extremes. It counts nothing.
+            inner = replace(place, names=(*place.names, "quartile"))
+            for side in ("number", "end"):
+                number = _plain_number(part) if side == "number" else part[side]
+                contents.figures.append(Figure(inner, number, float(number), False, text, part.span(side)))
         elif not part["bound"] and (part["unit"] or "%").endswith("%"):
             after = _NEXT_WORD.match(text, part.end())
             name = part["unit"] or text[before : part.start()][-40:] + (after[0] if after else "")
             inner = replace(place, names=(*place.names, name))
-            number = part["number"]
+            number = _plain_number(part)
             contents.figures.append(Figure(inner, number, float(number), is_label, text, part.span("number")))
         before = part.end()
+
+
+def _plain_number(part: re.Match[str]) -> str:
+    """Write ``1,234.5`` and ``1.234,5`` as JSON does."""
+    if part["german"]:
+        return part["german"].replace(".", "").replace(",", ".")
+    return part["number"].replace(",", "")
 
 
 def _unpack(text: str) -> Any:

@@ -113,7 +113,7 @@ def find_small_shares(evidence: Evidence) -> Iterator[Risk]:
         if not {path[:-1], figure.place.series} & wholes and "normalize" not in evidence.question.names:
             labels = evidence.labels(figure.place)
             groups = evidence.group(labels), evidence.group(labels | evidence.filters)
-            totals += [group.size for group in groups if 0 < group.size < group.enough]
+            totals += [group.rows for group in groups if 0 < group.rows < group.enough]
         scales = [1] if named == Role.MEAN else evidence.scales(figure)
         for scale in (scale for scale in scales if 0 < figure.value < scale):
             share = figure.value / scale

@@ -3,24 +3,56 @@
 from __future__ import annotations
 
 import math
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
-from noria.datasets.disclosure.census import Census, Column, Search, take_census
+from noria.datasets.disclosure.census import Census, take_census
+from noria.datasets.disclosure.columns import WORD, Column
 from noria.datasets.disclosure.contents import Contents, Figure, Place, Text
-from noria.datasets.disclosure.groups import Group, Label
-from noria.datasets.disclosure.phrases import NUMBER, find_phrases, key_of, split_label, split_words, text_key
+from noria.datasets.disclosure.groups import Group, Groups, Label
+from noria.datasets.disclosure.phrases import (
+    NUMBER,
+    find_phrases,
+    key_of,
+    phrase_keys,
+    split_label,
+    split_words,
+    text_key,
+    value_of,
+)
 from noria.datasets.disclosure.question import Question
 from noria.datasets.disclosure.roles import UNKNOWN, Role, roles_of_name
+from noria.datasets.disclosure.scanning import Search
 from noria.datasets.tables.forms import is_missing
 
 FILTERS_MAX: Final = 16
 SCALES: Final = (100, 1000, 10_000, 100_000)
 """The bases of percentages and rates."""
+
+_CODE: Final = re.compile(r"[PQ]\d\d")
+_PANDAS_LABELS: Final = frozenset(
+    [
+        "index",
+        "count",
+        "proportion",
+        "mean",
+        "std",
+        "min",
+        "25%",
+        "50%",
+        "75%",
+        "max",
+        "unique",
+        "top",
+        "freq",
+    ]
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +61,11 @@ class Risk:
 
     place: Place
     reason: str
+
+
+def _may_be_word(key: str) -> bool:
+    """Return whether a key is a word of more than three letters, or a code such as Q87."""
+    return key.isalnum() and not key.isdigit() and len(key) > (3 if key.isalpha() else 2)
 
 
 class Evidence:
@@ -71,12 +108,14 @@ class Evidence:
     def own_numbers(self) -> set[str]:
         """The keys of the numeric labels that the script has made up, such as bands and months."""
         question = self.question
+        # Larger multiples of five may be postcodes.
+        limit = math.inf if "FloorDiv" in question.names else 1000
         found = set()
         for (_, is_label), figures in self.series.items():
             values = {figure.value for figure in figures}
             if not is_label:
                 continue
-            are_bands = len(values) > 1 and all(value % 5 == 0 and value <= 1000 for value in values)
+            are_bands = len(values) > 1 and all(value % 5 == 0 and value <= limit for value in values)
             are_ranks = question.numbers_groups and all(0 <= value <= 60 for value in values)
             found |= {each.key for each in figures if are_bands or are_ranks or each.key in question.phrases}
         return found
@@ -103,21 +142,49 @@ class Evidence:
             return [1, 100]
         return [1, *(scale for scale in SCALES if key_of(scale) in self.question.phrases)]
 
+    def is_exact(self, figure: Figure) -> bool:
+        """Return whether neither rounding nor chance explains that a number has as few digits as a cell."""
+        return not self.question.rounds or self._chances[figure.place.series] < figure.step / 20
+
+    @cached_property
+    def _chances(self) -> dict[tuple[str | int, ...], float]:
+        """The finest step of each series, times its length."""
+        steps = defaultdict(list)
+        for figure in self.statements:
+            steps[figure.place.series].append(figure.step)
+        return {series: min(some) * len(some) for series, some in steps.items()}
+
     def _plan(self) -> Search:
         contents = self.contents
         question = self.question
-        texts = {each.text for each in contents.texts}
-        phrases = {key for text in texts for _, _, key in find_phrases(text)}
-        names = frozenset(phrases)
-        search = Search(self.smallest_group, lambda name: question.mentions(name) or text_key(name) in names)
-        phrases |= {key for _, key in self.filters if not key.startswith("\0")}
+        texts = {text: phrase_keys(text) for text in {each.text for each in contents.texts}}
+        names = set[str]().union(*texts.values())
+        search = Search(
+            self.smallest_group,
+            lambda name: question.mentions(name) or text_key(name) in names,
+            Groups(self.smallest_group),
+            cuts=question.cuts,
+        )
         # A column of text can hold digits too.
-        phrases |= {each.text for each in contents.figures if each.source and each.text.isdigit()}
-        search.phrases = {key for key in phrases if not is_missing(key)}
-        search.words = {key for key in search.phrases - question.phrases if key.isalpha() and len(key) > 3}
-        search.numbers = {each.value for each in contents.figures}
-        search.numbers |= {float(key[1:]) for _, key in self.filters if key.startswith("\0")}
-        search.needs_ends = bool(search.numbers or contents.flags)
+        texts |= {each.text: {each.text} for each in contents.figures if each.source and each.text.isdigit()}
+        for text, phrases in texts.items():
+            keys = set(filterfalse(is_missing, phrases))
+            search.phrases |= keys
+            if text not in _PANDAS_LABELS:
+                search.strays.add(text, keys - question.phrases)
+        selected = {key for _, key in self.filters}
+        for value in {value for selection in question.selections for value in selection.values}:
+            selected |= {key_of(value), text_key(value)}
+        search.words = set(filter(_may_be_word, search.strays.phrases | selected))
+        for figure in contents.figures:
+            name = "" if figure.is_label or not figure.place.names else figure.place.names[-1]
+            search.numbers[text_key(name)].add(figure.value)
+        for wanted in map(value_of, selected):
+            if isinstance(wanted, float):
+                search.numbers[""].add(wanted)
+            elif not is_missing(wanted):
+                search.phrases.add(wanted)
+        search.needs_numbers = bool(search.numbers or contents.flags)
         search.dates = {each.text[:10] for each in contents.dates}
         for figure in contents.figures:
             if 1850 <= figure.value <= 2150 and (figure.is_label or Role.PICK in self._any_roles(figure)):
@@ -132,6 +199,10 @@ class Evidence:
         for name in figure.place.names:
             roles |= roles_of_name(name, is_whole=False)
         return roles
+
+    def _may_be_only_pick(self, figure: Figure) -> bool:
+        named = (roles_of_name(name, is_whole=False) for name in figure.place.names)
+        return Role.PICK in (self.question.roles & ~Role.COUNT, *named)
 
     def _list_groups(self) -> Iterator[tuple[frozenset[Label], float]]:
         for label in self.filters:
@@ -150,7 +221,7 @@ class Evidence:
                 enough /= min(shares[0], 1 - shares[0])
             yield labels, enough
             yield labels | self.filters, enough
-            if roles & (Role.PICK | Role.MEAN):
+            if self._may_be_only_pick(figure) or (Role.MEAN in roles and self.is_exact(figure)):
                 yield labels | {("", figure.key)}, self.smallest_group
 
     # After the census.
@@ -163,7 +234,7 @@ class Evidence:
     def _holders(self) -> dict[str, list[Column]]:
         found = defaultdict(list)
         for column in self.census.columns.values():
-            for key in +column.counts:
+            for key in {key.removeprefix(WORD) for key in column.holders}:
                 found[key].append(column)
         return found
 
@@ -178,9 +249,12 @@ class Evidence:
         return sum(self.census.rows)
 
     def commonest(self, key: str) -> Column | None:
-        """Return the column with the most records of a value, preferring those that the question uses."""
+        """Return the column with the most records of a value, first among the groupers and the used ones."""
+        groupers = self.question.groupers
         return max(
-            self._holders.get(key, ()), key=lambda each: (each.is_used, each.counts[key]), default=None
+            self._holders.get(key, ()),
+            key=lambda each: (each.name in groupers, each.is_used, each.count(key)),
+            default=None,
         )
 
     def matches(self, text: str) -> list[tuple[int, int, str]]:
@@ -205,14 +279,14 @@ class Evidence:
         for name in reversed(place.names):
             if name not in self._named:
                 named = (self.column_keys.get(key) for _, _, key in self.matches(name))
-                self._named[name] = [column for column in named if column and column.ends]
+                self._named[name] = [column for column in named if column and column.has_numbers]
             if self._named[name]:
                 return self._named[name]
         return self._number_columns
 
     @cached_property
     def _number_columns(self) -> list[Column]:
-        return [column for column in self.census.columns.values() if column.ends]
+        return [column for column in self.census.columns.values() if column.has_numbers]
 
     def _own_words(self, name: str) -> str | None:
         """Return a name without its categories and columns, or None if nothing else is in it."""
@@ -232,6 +306,9 @@ class Evidence:
         if isinstance(item, Figure) and item.text.isdigit() and Role.COUNT in self.question.roles:
             # The counts behind a statistic often stand somewhere below its name.
             names = names[-1:]
+        if Role.QUANTILE not in self.question.roles:
+            # Q87 and P25 are diagnoses too.
+            names = [name for name in names if not _CODE.fullmatch(name)]
         return next(
             filter(None, (roles_of_name(name, is_whole=is_whole) for name in reversed(names))), UNKNOWN
         )

@@ -3,43 +3,47 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from itertools import compress, count
+
+from noria.datasets.disclosure.columns import People, Source, gather
 
 Label = tuple[str, str]
 """The name of a field, which may be a column's, and the key of a value."""
 
 
-@dataclass(frozen=True, slots=True)
-class Matches:
-    """The cells of one column in one block, and the keys of those that the result repeats."""
-
-    column: str
-    cells: list[str]
-    keys: Mapping[str, str]
-
-
 @dataclass(slots=True, eq=False)
 class Group:
-    """The records with all `found` labels, which are those that are cells. Counting stops at `enough`."""
+    """The records with all `found` labels, which are those that are cells.
+
+    The number of its `rows` is exact below `enough`, and that of its `people` below the smallest group.
+    """
 
     enough: float
     found: frozenset[Label] = frozenset()
-    size: int = 0
+    rows: int = 0
+    people: set[Hashable] = field(default_factory=set)
 
 
-@dataclass(slots=True)
 class Groups:
-    """The groups that a result may describe."""
+    """The groups that a result may describe. The `open` ones are still being counted."""
 
-    groups: dict[frozenset[Label], Group] = field(default_factory=dict)
-    _fields: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
-    _unseen: dict[Label, list[Group]] = field(default_factory=lambda: defaultdict(list))
-    _open: set[Group] = field(default_factory=set)
+    def __init__(self, smallest_group: int) -> None:
+        self.groups: dict[frozenset[Label], Group] = {}
+        self.open: set[Group] = set()
+        self._smallest_group = smallest_group
+        self._fields: dict[str, set[str]] = defaultdict(set)
+        self._unseen: dict[Label, list[Group]] = defaultdict(list)
+        self._columns: set[str] = set()
+        self._spellings: dict[Label, dict[Source, set[str]]] = {}
+        """The cells that have each label, by their column in the present table."""
+        self._possible: set[Label] = set()
+        """The labels that the next rows may have."""
+        self._common: set[Label] = set()
 
-    def watch(self, labels: frozenset[Label], enough: float) -> Group:
-        """Return the group of these labels, whose size will be exact below `enough`."""
+    def watch(self, labels: frozenset[Label], enough: float) -> None:
+        """Count the group of these labels up to `enough` rows."""
         if labels not in self.groups:
             self.groups[labels] = Group(enough)
             for name, key in labels:
@@ -47,41 +51,58 @@ class Groups:
                 self._unseen[name, key].append(self.groups[labels])
         group = self.groups[labels]
         group.enough = max(group.enough, enough)
-        return group
 
-    def add_block(self, block: list[Matches], columns: Collection[str]) -> None:
-        """Count the rows of a block of a table with these columns."""
-        present: dict[Label, list[tuple[int, str]]] = defaultdict(list)
-        for index, matches in enumerate(block):
-            for cell, key in matches.keys.items():
-                for name in self._fields.get(key, ()):
-                    if name == matches.column or name not in columns:
-                        present[name, key].append((index, cell))
-        for label in present.keys() & self._unseen.keys():
-            for group in self._unseen.pop(label):
+    def begin_table(self, columns: Iterable[str]) -> None:
+        """Go on to a table with these columns."""
+        self._columns = set(columns)
+        self._spellings = {}
+        self._common = set()
+        self._possible = set()
+
+    def note(self, column: str, source: Source, cell: str, key: str, *, is_common: bool) -> None:
+        """Learn that the next rows have a cell with a key. A common one may recur without notice."""
+        for name in self._fields.get(key, ()):
+            if name != column and name in self._columns:
+                continue
+            label = name, key
+            self._spellings.setdefault(label, {}).setdefault(source, set()).add(cell)
+            self._possible.add(label)
+            if is_common:
+                self._common.add(label)
+            for group in self._unseen.pop(label, ()):
                 # No earlier row had this label.
-                group.size = 0
+                group.rows = 0
+                group.people = set()
                 group.found |= {label}
-                self._open.add(group)
-        groups = [group for group in self._open if present.keys() >= group.found]
-        rows = _find_rows(block, {label: present[label] for group in groups for label in group.found})
-        for group in groups:
-            group.size += len(set.intersection(*sorted((rows[label] for label in group.found), key=len)))
-            if group.size >= group.enough:
-                self._open.remove(group)
+                self.open.add(group)
+
+    def count(self, cells: Callable[[Source], list[str]], people: People) -> None:
+        """Count some rows, whose `cells` come by column."""
+        groups = [group for group in self.open if self._possible >= group.found]
+        if len(self._possible) > len(self._common):
+            self._possible = self._common.copy()
+        wanted: dict[Source, dict[str, list[Label]]] = defaultdict(lambda: defaultdict(list))
+        for label in {label for group in groups for label in group.found}:
+            for source, spellings in self._spellings[label].items():
+                for cell in spellings:
+                    wanted[source][cell].append(label)
+        rows: dict[Label, set[int]] = defaultdict(set)
+        for source, meanings in wanted.items():
+            for cell, some in find_rows(cells(source), meanings).items():
+                for label in meanings[cell]:
+                    rows[label].update(some)
+        present = set(rows)
+        for group in [group for group in groups if present >= group.found]:
+            shared = set.intersection(*sorted(map(rows.__getitem__, group.found), key=len))
+            group.rows += len(shared)
+            gather(group.people, map(people.__getitem__, shared), self._smallest_group)
+            if group.rows >= group.enough and len(group.people) >= self._smallest_group:
+                self.open.remove(group)
 
 
-def _find_rows(block: list[Matches], spellings: dict[Label, list[tuple[int, str]]]) -> dict[Label, set[int]]:
-    """Return the rows that have each label, given the columns and cells that spell it."""
-    wanted: dict[int, dict[str, list[int]]] = defaultdict(dict)
-    for places in spellings.values():
-        for index, cell in places:
-            wanted[index][cell] = []
-    for index, rows in wanted.items():
-        cells = block[index].cells
-        for row in compress(count(), map(rows.__contains__, cells)):
-            rows[cells[row]].append(row)
-    return {
-        label: set().union(*(wanted[index][cell] for index, cell in places))
-        for label, places in spellings.items()
-    }
+def find_rows(cells: list[str], wanted: Iterable[str]) -> dict[str, list[int]]:
+    """Return the rows of those wanted cells that occur."""
+    rows = defaultdict(list)
+    for row in compress(count(), map(set(wanted).__contains__, cells)):
+        rows[cells[row]].append(row)
+    return rows

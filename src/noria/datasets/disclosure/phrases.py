@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 ATOMS_MAX: Final = 8
@@ -29,6 +31,14 @@ def number_key(value: float) -> str:
     return f"\0{value + 0.0!r}"
 
 
+def value_of(key: str) -> str | float:
+    """Return the number or the text behind a key."""
+    with suppress(ValueError):
+        if key.startswith("\0"):
+            return float(key[1:])
+    return key
+
+
 def key_of(value: object) -> str:
     """Return the key of a label or an argument."""
     text = str(value)
@@ -52,6 +62,34 @@ def find_phrases(text: str) -> Iterator[tuple[int, int, str]]:
         if "_" in key:
             yield start, end, key.replace("_", ".")
             yield start, end, key.replace("_", " ")
+
+
+def phrase_keys(text: str) -> set[str]:
+    """Return the keys of all parts of a text."""
+    return {key for _, _, key in find_phrases(text)}
+
+
+class Strays:
+    """The `phrases` of a result's texts that no cell or header explains so far."""
+
+    def __init__(self) -> None:
+        self.phrases: set[str] = set()
+        self._parts: dict[str, set[str]] = {}
+        self._texts: Counter[str] = Counter()
+
+    def add(self, text: str, phrases: set[str]) -> None:
+        """Add a text with its phrases."""
+        self._parts[text_key(text)] = phrases
+        self._texts.update(phrases)
+        self.phrases |= phrases
+
+    def explain(self, key: str) -> None:
+        """Drop a phrase. If it is a whole text, drop those of its parts too that no other text has."""
+        self.phrases.discard(key)
+        for part in self._parts.pop(key, ()):
+            self._texts[part] -= 1
+            if not self._texts[part]:
+                self.phrases.discard(part)
 
 
 def split_label(text: str) -> list[str]:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import ast
 import math
 import re
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from noria.datasets.disclosure.phrases import find_phrases, key_of, text_key
+from noria.datasets.disclosure.columns import Cut
+from noria.datasets.disclosure.phrases import key_of, phrase_keys, text_key
 from noria.datasets.disclosure.roles import UNKNOWN, Role, roles_of_operations
+
+CUTS_MAX: Final = 8
 
 _ROUNDING: Final = frozenset({"round", "around", "rint", "floor", "ceil", "format", "FormattedValue"})
 _NUMBERING: Final = frozenset(
@@ -45,6 +49,15 @@ class Condition:
     value: str | float
 
 
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The records with one of some `values`, as cells or words. The script may give them a new `label`."""
+
+    column: str
+    values: tuple[str, ...]
+    label: str | None = None
+
+
 @dataclass(slots=True)
 class Question:
     """A script with its arguments.
@@ -57,6 +70,10 @@ class Question:
         The keys of the parts of those texts, and of the script's numbers.
     echoes
         The labels under which the script returns a constant or an argument, each with that value's key.
+    groupers
+        The names of the columns by which the script groups.
+    cuts
+        The slices that the script takes of a column, as in ``table.code.str[:3]``.
     """
 
     arguments: Mapping[str, Any]
@@ -64,6 +81,9 @@ class Question:
     phrases: set[str] = field(default_factory=set)
     echoes: set[tuple[str, str]] = field(default_factory=set)
     conditions: list[Condition] = field(default_factory=list)
+    selections: list[Selection] = field(default_factory=list)
+    groupers: set[str] = field(default_factory=set)
+    cuts: dict[str, set[Cut]] = field(default_factory=dict)
     roles: Role = UNKNOWN
 
     @property
@@ -93,6 +113,7 @@ def read_question(script: bytes, arguments: Mapping[str, Any]) -> Question:
         return question
     known = _find_constants(nodes) | dict(arguments)
     comments = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    negated = {node.operand for node in nodes if isinstance(node, ast.UnaryOp)}
     for node in nodes:
         question.names.add(type(node).__name__)
         match node:
@@ -102,39 +123,53 @@ def read_question(script: bytes, arguments: Mapping[str, Any]) -> Question:
                 _note_constant(question, node.value)
             case ast.Dict():
                 _note_echoes(question, node, known)
+            case ast.Subscript(slice=ast.Slice(lower=start, upper=stop, step=None)):
+                _note_cut(question, _subject(node.value), _value(start, known), _value(stop, known))
+            case ast.Subscript(value=ast.Attribute(attr="str"), slice=ast.Constant(value=0)):
+                _note_cut(question, _subject(node.value), 0, 1)
             case ast.Compare():
                 _note_comparison(question, node, known)
             case ast.Call(func=ast.Attribute(attr="query"), args=[ast.Constant(value=str(query)), *_]):
                 _note_query(question, query, known)
+            case ast.Call(func=ast.Attribute(attr="groupby" | "crosstab" | "pivot_table")):
+                question.groupers.update(*map(_columns, [*node.args, *node.keywords]))
+            case ast.Call(func=ast.Attribute(attr="value_counts", value=table)):
+                question.groupers |= _columns(table)
+            case ast.Call(func=ast.Attribute(attr=method, value=table)) if node not in negated:
+                if column := _subject(table):
+                    _note_method(question, column, method, [_value(each, known) for each in node.args])
     question.roles = roles_of_operations(question.names)
     return question
 
 
 def _find_constants(nodes: list[ast.AST]) -> dict[str, Any]:
-    """Return the variables that get a constant, and never another value."""
+    """Return the variables that get a literal, and never another value."""
     found: dict[str, Any] = {}
-    stores: list[str] = []
+    stores: Counter[str] = Counter()
     for node in nodes:
         match node:
-            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=value)):
-                found[name] = value
+            case ast.Assign(targets=[ast.Name(id=name)], value=value):
+                found[name] = _value(value, {})
             case ast.Name(id=name, ctx=ast.Store()):
-                stores.append(name)
-    return {name: value for name, value in found.items() if stores.count(name) == 1}
+                stores[name] += 1
+    return {name: value for name, value in found.items() if stores[name] == 1}
 
 
 def _note_constant(question: Question, value: object) -> None:
     if isinstance(value, str):
         question.names.add(value)
-        question.phrases.update(key for _, _, key in find_phrases(value[:1000]))
+        question.phrases |= phrase_keys(value[:1000])
     if isinstance(value, str | int | float):
         question.phrases.add(key_of(value))
 
 
-def _value(node: ast.expr, known: Mapping[str, Any]) -> Any:
+def _value(node: ast.expr | None, known: Mapping[str, Any]) -> Any:
     if isinstance(node, ast.Name):
         return known.get(node.id)
-    return node.value if isinstance(node, ast.Constant) else None
+    try:
+        return None if node is None else ast.literal_eval(node)
+    except (ValueError, TypeError):
+        return None
 
 
 def _note_echoes(question: Question, node: ast.Dict, known: Mapping[str, Any]) -> None:
@@ -155,6 +190,49 @@ def _column(node: ast.expr) -> str | None:
         case ast.Call(func=ast.Name(id="int" | "float"), args=[inner]):
             return _column(inner)
     return None
+
+
+def _columns(node: ast.AST) -> set[str]:
+    """Return the names in an expression that may be those of columns."""
+    texts = {each.value for each in ast.walk(node) if isinstance(each, ast.Constant)}
+    names = {each.attr for each in ast.walk(node) if isinstance(each, ast.Attribute)}
+    return names | {text for text in texts if isinstance(text, str)}
+
+
+def _subject(node: ast.expr) -> str | None:
+    """Return the column in ``table.code.str`` or ``row["code"].upper()``."""
+    match node:
+        case ast.Attribute(attr="str", value=inner) | ast.Call(func=ast.Attribute(value=inner)):
+            return _subject(inner)
+    return _column(node)
+
+
+def _note_cut(question: Question, column: str | None, start: object, stop: object) -> None:
+    if column and isinstance(start, int | None) and isinstance(stop, int | None):
+        cuts = question.cuts.setdefault(column, set())
+        if len(cuts) < CUTS_MAX:
+            cuts.add((start, stop))
+
+
+def _note_method(question: Question, column: str, method: str, values: list[Any]) -> None:
+    match method, values:
+        case "slice", [start, stop]:
+            _note_cut(question, column, start, stop)
+        case "between", [low, high, *_]:
+            _note_condition(question, column, ">=", low)
+            _note_condition(question, column, "<=", high)
+        case "startswith", [str(start), *_]:
+            _note_cut(question, column, 0, len(start))
+            question.selections.append(Selection(column, (start,)))
+        case "contains", [str(words), *_]:
+            question.selections.append(Selection(column, tuple(words.split("|"))))
+        case "isin", [list(some) | tuple(some) | set(some)]:
+            question.selections.append(Selection(column, tuple(map(str, some))))
+        case "map" | "replace", [dict(names)]:
+            sources = defaultdict(list)
+            for value, name in names.items():
+                sources[str(name)].append(str(value))
+            question.selections += [Selection(column, tuple(some), name) for name, some in sources.items()]
 
 
 def _note_comparison(question: Question, node: ast.Compare, known: Mapping[str, Any]) -> None:

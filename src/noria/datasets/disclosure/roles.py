@@ -36,13 +36,13 @@ _LABELS: Final = _vocabulary(
             prevalence incidence risk mortality""",
         Role.MEAN: "mean means average averages avg",
         Role.QUANTILE: "median medians quantile quantiles quartile quartiles percentile percentiles mode",
-        Role.PICK: """min max minimum maximum minima maxima oldest youngest largest smallest highest lowest
-            heaviest lightest longest shortest tallest earliest latest first last top bottom range outlier
-            outliers extreme extremes example examples""",
+        Role.PICK: """min max minimum maximum minima maxima minimal maximal peak oldest youngest largest
+            smallest highest lowest heaviest lightest longest shortest tallest earliest latest first last top
+            bottom range outlier outliers extreme extremes example examples""",
         Role.STATISTIC: """std sd stdev var variance se sem stderr bse iqr skew kurtosis p pvalue pvalues pval
             statistic stat chi coef coefs coefficient coefficients beta params intercept slope odds ratio r
             rsquared corr correlation rho cov ci auc accuracy aic bic loglik likelihood deviance rmse mse mae
-            difference diff gradient hessian alpha""",
+            difference diff gradient hessian alpha lower upper""",
     }
 )
 _NO_RECORDS: Final = re.compile(

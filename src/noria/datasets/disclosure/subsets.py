@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
-from noria.datasets.disclosure.census import Column
+from noria.datasets.disclosure.columns import Column
 from noria.datasets.disclosure.contents import Place, quote
 from noria.datasets.disclosure.evidence import Evidence, Risk
-from noria.datasets.disclosure.phrases import NUMBER, key_of
+from noria.datasets.disclosure.phrases import NUMBER, key_of, text_key
 from noria.datasets.disclosure.values import records
 
 _N: Final = r"(\d{1,15}(?:\.\d+)?)"
@@ -34,11 +34,26 @@ def find_small_groups(evidence: Evidence) -> Iterator[Risk]:
         selections += [(place, evidence.labels(place)), (place, evidence.labels(place) | evidence.filters)]
     for place, labels in selections:
         group = evidence.group(labels)
-        if evidence.is_small(group.size):
+        if evidence.is_small(len(group.people)):
             values = " and ".join(
                 sorted({quote(key.lstrip("\0").removesuffix(".0")) for _, key in group.found})
             )
-            yield Risk(place, f"it may describe the {records(group.size)} with {values}")
+            yield Risk(place, f"it may describe the {records(len(group.people))} with {values}")
+
+
+def find_small_selections(evidence: Evidence) -> Iterator[Risk]:
+    """Yield the lists of values that select only a few records, and the script's new names for those."""
+    places = {text.text: text.place for text in evidence.contents.texts}
+    says_anything = bool(_list_places(evidence))
+    for each in evidence.question.selections:
+        column = evidence.census.columns.get(each.column)
+        if column is None or not (says_anything if each.label is None else each.label in places):
+            continue
+        count = sum(column.count(key_of(value)) or column.count(text_key(value)) for value in each.values)
+        if evidence.is_small(count):
+            selection = f"{' or '.join(map(quote, each.values[:3]))} in the column {quote(column.name)}"
+            place = Place() if each.label is None else places[each.label]
+            yield Risk(place, f"it may describe the {records(count)} with {selection}")
 
 
 def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
@@ -47,7 +62,7 @@ def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
     for each in evidence.question.conditions if places else ():
         column = evidence.census.columns.get(each.column)
         if column and each.sign != "==" and not isinstance(each.value, str):
-            count = column.count_ends(*_beyond(each.sign, each.value))
+            count = _count_within(column, *_beyond(each.sign, each.value))
             if evidence.is_small(count):
                 selection = f"{quote(each.column)} {each.sign} {each.value}"
                 yield Risk(Place(), f"it may describe the {records(count)} with {selection}")
@@ -61,13 +76,14 @@ def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
         for _, label in place.labels:
             if label not in bands:
                 continue
-            # Only the ends of a column are known, so one side of a band must be opened.
-            low, high = bands[label]
-            counts = [
-                min(each.count_ends(low, math.inf), each.count_ends(-math.inf, high)) for each in columns
-            ]
+            counts = [_count_within(each, *bands[label]) for each in columns]
             if counts and all(map(evidence.is_small, counts)):
                 yield Risk(place, f"the band {quote(label)} may hold only {records(max(counts))}")
+
+
+def _count_within(column: Column, low: float, high: float) -> int:
+    """Return an upper bound if it is small. Only the tails are known, so one side of the range is opened."""
+    return min(column.highest.count(low), column.lowest.count(high))
 
 
 def _beyond(sign: str, value: float) -> Range:
@@ -78,9 +94,9 @@ def _beyond(sign: str, value: float) -> Range:
 
 def _spans(column: Column, first: Range, last: Range) -> bool:
     """Return whether a column's values reach beyond one band, and not beyond all."""
-    if not column.ends:
+    if not column.has_numbers:
         return False
-    return first[0] - 1 <= column.ends[0] < last[0] and first[1] < column.ends[-1] <= last[1] + 1
+    return first[0] - 1 <= min(column.ends) < last[0] and first[1] < max(column.ends) <= last[1] + 1
 
 
 def _find_bands(evidence: Evidence) -> dict[str, Range]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import date, timedelta
 
-from noria.datasets.disclosure.census import Column
+from noria.datasets.disclosure.columns import Column
 from noria.datasets.disclosure.contents import Figure, Text, quote
 from noria.datasets.disclosure.evidence import Evidence, Risk
 from noria.datasets.disclosure.phrases import key_of, text_key
@@ -21,7 +21,7 @@ def records(count: int) -> str:
 
 
 def _rare_in(shown: str, column: Column, key: str) -> str:
-    return f"{shown} is in only {records(column.counts[key])} of the column {quote(column.name)}"
+    return f"{shown} is in only {records(column.count(key))} of the column {quote(column.name)}"
 
 
 def find_rare_texts(evidence: Evidence) -> Iterator[Risk]:
@@ -34,7 +34,7 @@ def find_rare_texts(evidence: Evidence) -> Iterator[Risk]:
             if column is None or key in evidence.column_keys or key in arguments:
                 continue
             # The script's word "young" is no patient's surname, unless it reads the surnames.
-            if evidence.is_small(column.counts[key]) and (column.is_used or key not in question.phrases):
+            if evidence.is_small(column.count(key)) and (column.is_used or key not in question.phrases):
                 yield Risk(text.place, _rare_in(quote(text.text[start:end]), column, key))
 
 
@@ -56,7 +56,7 @@ def find_rare_dates(evidence: Evidence) -> Iterator[Risk]:
             is_literal = text_key(text.text) in evidence.question.phrases
             key = text.text[:10]
             column = evidence.commonest(key)
-            if column and evidence.is_small(column.counts[key]):
+            if column and evidence.is_small(column.count(key)):
                 if column.is_used and (is_picked or not is_literal):
                     yield Risk(text.place, _rare_in(quote(key), column, key))
             elif is_picked and not is_literal and (column is None or len(text.text) > 10):
@@ -82,44 +82,42 @@ def find_rare_labels(evidence: Evidence) -> Iterator[Risk]:
         if is_category or len(figure.text) > 2:
             for key in (figure.key, figure.text):
                 column = evidence.commonest(key)
-                if column and column.is_used and evidence.is_small(column.counts[key]):
+                if column and column.is_used and evidence.is_small(column.count(key)):
                     yield Risk(figure.place, _rare_in(figure.text, column, key))
 
 
 def find_rare_numbers(evidence: Evidence) -> Iterator[Risk]:
     """Yield the numbers that are one record's value: extremes, and means of one."""
-    finest: dict[object, float] = defaultdict(lambda: math.inf)
     for figure in evidence.statements:
-        finest[figure.place.series] = min(finest[figure.place.series], figure.step)
-    for figure in evidence.statements:
-        if math.isfinite(figure.value) and not evidence.is_in_cell(figure):
-            is_exact = not evidence.question.rounds or finest[figure.place.series] < figure.step / 50
-            if reason := _judge_number(evidence, figure, is_exact=is_exact):
-                yield Risk(figure.place, reason)
+        is_own = math.isfinite(figure.value) and not evidence.is_in_cell(figure)
+        if is_own and (reason := _judge_number(evidence, figure)):
+            yield Risk(figure.place, reason)
 
 
-def _judge_number(evidence: Evidence, figure: Figure, *, is_exact: bool) -> str | None:
+def _judge_number(evidence: Evidence, figure: Figure) -> str | None:
     roles = evidence.roles(figure)
     names = evidence.question.names
     columns = evidence.number_columns(figure.place)
     # A year is counted in columns of dates too.
-    holders = [*columns, *(each for each in evidence.census.columns.values() if not each.ends)]
-    rare = next((column for column in holders if evidence.is_small(column.counts[figure.key])), None)
+    holders = [*columns, *(each for each in evidence.census.columns.values() if not each.has_numbers)]
+    rare = next((column for column in holders if evidence.is_small(column.count(figure.key))), None)
     may_count = evidence.may_count(figure) and figure.value <= evidence.rows
     is_quoted = bool(figure.source) and ("ExceptHandler" in names or f"'{figure.text}'" in figure.source)
     if is_quoted or (roles == Role.PICK and figure.source):
         column = evidence.commonest(figure.text)
-        if column and evidence.is_small(column.counts[figure.text]):
+        if column and evidence.is_small(column.count(figure.text)):
             return _rare_in(figure.text, column, figure.text)
     is_cell = not roles or Role.PICK in roles or (Role.COUNT in roles and not roles & ~Role.COUNT)
-    is_year = rare is not None and not rare.ends and Role.PICK in roles
+    is_year = rare is not None and not rare.has_numbers and Role.PICK in roles
     if rare and (is_quoted or is_year or (is_cell and not may_count)):
         return _rare_in(figure.text, rare, figure.key)
     group = evidence.group(evidence.labels(figure.place) | {("", figure.key)})
-    is_alone = ("", figure.key) in group.found and evidence.is_small(group.size)
-    is_mean = Role.MEAN in roles and Role.QUANTILE not in roles and is_exact and not may_count
-    if is_alone and (roles == Role.PICK or is_mean) and any(each.counts[figure.key] for each in columns):
-        return f"{figure.text} is the value of only {records(group.size)} in its group"
+    is_alone = ("", figure.key) in group.found and evidence.is_small(len(group.people))
+    is_mean = (
+        Role.MEAN in roles and Role.QUANTILE not in roles and evidence.is_exact(figure) and not may_count
+    )
+    if is_alone and (roles == Role.PICK or is_mean) and any(each.count(figure.key) for each in columns):
+        return f"{figure.text} is the value of only {records(len(group.people))} in its group"
     is_sorted = not evidence.named_roles(figure) and not names.isdisjoint(("sorted", "sort", "sort_values"))
     is_central = bool(roles & (Role.MEAN | Role.QUANTILE)) and not may_count
     if (not roles or Role.PICK in roles or is_sorted or is_central) and (
@@ -128,7 +126,7 @@ def _judge_number(evidence: Evidence, figure: Figure, *, is_exact: bool) -> str 
         return reason
     if roles == Role.PICK and figure.key not in evidence.question.phrases:
         column = evidence.commonest(figure.key)
-        if column is None or column.counts[figure.key] < evidence.smallest_group:
+        if column is None or column.count(figure.key) < evidence.smallest_group:
             return f"{figure.text} may be a minimum, a maximum or another value of one record"
     return None
 
@@ -141,8 +139,8 @@ def _judge_extreme(
     error = figure.step * (0.5 if is_central else 0.999)
     for column in columns:
         near = [value for value in column.ends if abs(value - figure.value) <= error]
-        above = column.count_ends(min(near, default=figure.value), math.inf)
-        below = column.count_ends(-math.inf, max(near, default=figure.value))
+        above = column.highest.count(min(near, default=figure.value))
+        below = column.lowest.count(max(near, default=figure.value))
         if near and evidence.is_small(min(above, below)):
             side = "highest" if above < below else "lowest"
             count = records(min(above, below))
