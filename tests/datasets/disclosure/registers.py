@@ -30,7 +30,7 @@ def tumours(folder):
     )
     table.loc[17, ["site", "age", "bmi"]] = ["Merkel cell", 97, 51.3]
     table.loc[[40, 41, 42], "site"] = "Thymus"
-    table.loc[r.choice(n, 25, replace=False), "crp"] = None
+    table.loc[chance.choice(n, 25, replace=False), "crp"] = None
     table.loc[77, "crp"] = 311.45
     table.to_csv(folder / "tumours.csv", index=False)
     return folder / "tumours.csv"

@@ -77,7 +77,7 @@ class Column:
 
     def count(self, key: str) -> int:
         """Count the people with a cell, or else with such a word. A small count is exact."""
-        return len(self.holders.get(key) or self.holders.get(WORD + key, ()))
+        return len(self.holders.get(key, ())) or len(self.holders.get(WORD + key, ()))
 
     @property
     def ends(self) -> list[float]:

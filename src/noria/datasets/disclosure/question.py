@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import ast
-import math
 import re
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -250,6 +250,6 @@ def _note_query(question: Question, query: str, known: Mapping[str, Any]) -> Non
 
 
 def _note_condition(question: Question, column: str | None, sign: str, value: object) -> None:
-    is_number = isinstance(value, int | float) and -math.inf < value < math.inf
+    is_number = isinstance(value, int | float) and abs(value) <= sys.float_info.max
     if column and isinstance(value, str | int | float) and (is_number or sign == "=="):
         question.conditions.append(Condition(column, sign, value))
