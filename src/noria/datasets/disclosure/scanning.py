@@ -96,8 +96,9 @@ class Scanner:
         if not (self.column.is_used or strays):
             return
         is_varied = self._room < 0
-        rest = filterfalse(self._dull.__contains__, cells)
-        fresh = list(set(rest)) if not is_varied else list(rest) if self._dull else cells
+        fresh = list(filterfalse(self._dull.__contains__, cells)) if self._dull else cells
+        if not is_varied:
+            fresh = list(set(fresh))
         if not fresh:
             return
         if self.column.is_used:
