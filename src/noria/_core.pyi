@@ -1187,3 +1187,33 @@ class ModelImport:
 
 def model_losses(blob: bytes | PathLike[str], tokens: list[int]) -> list[float]:
     """Return a model blob's loss, in nats, for each token after the first, or raise `ValueError`."""
+
+@final
+class Cells:
+    """Some rows of a table. Only the cells that are asked for become Python objects."""
+
+    def __new__(cls, columns: Sequence[Sequence[str]]) -> Cells:
+        """Take columns of equal length."""
+    @staticmethod
+    def parse(text: str, separator: str, width: int) -> Cells:
+        """Split CSV records with plain line feeds into at least `width` columns. An empty line is a row."""
+    @property
+    def height(self) -> int:
+        """The number of rows."""
+    @property
+    def width(self) -> int:
+        """The number of columns."""
+    def column(self, column: int) -> list[str]:
+        """Return a column. One beyond the width is empty."""
+    def row(self, row: int) -> tuple[str, ...]:
+        """Return a row, or raise `IndexError`."""
+
+@final
+class RowFinder:
+    """Counts the rows whose `columns` equal a row of `values`, without regard to capitals and outer blanks."""
+
+    def __new__(cls, columns: Sequence[int], values: Cells, limit: int) -> RowFinder: ...
+    def add(self, cells: Cells) -> list[tuple[int, int]]:
+        """Count more rows. Return each value's first `limit` rows, with the value's index."""
+    def counts(self) -> list[int]:
+        """Return how many rows have had each value."""

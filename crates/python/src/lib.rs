@@ -17,6 +17,7 @@ mod proven;
 mod sandbox;
 mod state_transfer;
 mod statetest;
+mod tables;
 mod tracing;
 mod transaction;
 
@@ -44,5 +45,6 @@ fn _core(module: &Bound<'_, PyModule>) -> PyResult<()> {
     enclave::register(module)?;
     fetch::register(module)?;
     model_import::register(module)?;
+    tables::register(module)?;
     network::register(module)
 }

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from noria._core import Cells
 from noria.client.files.trees import scan
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.listing import SAMPLE_BYTES_MAX, check_names
@@ -16,7 +17,7 @@ from noria.datasets.samples.hidden import public_bytes, refuse_hidden
 from noria.datasets.samples.likeness import RISK, compare_columns, compare_layouts
 from noria.datasets.tables.formats import refuse_unreadable
 from noria.datasets.tables.reading import read_tables
-from noria.datasets.tables.table import Block, Table, UnknownFormat
+from noria.datasets.tables.table import Block, Columns, Table, UnknownFormat
 from noria.primitives.disk.files import sha256_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.functions import CannotTravel
@@ -112,14 +113,14 @@ class _Group:
         self._data_size = data_size
         self._comparisons: list[Comparison] = []
 
-    def add(self, block: Block, place: Place) -> None:
+    def add(self, block: Cells, place: Place) -> None:
         if not self.excerpt.count:
-            self._begin(block)
+            self._begin(list(Block(block)))
         self.excerpt.add(block, place)
         for comparison in self._comparisons:
             comparison.add(block, place)
 
-    def _begin(self, head: Block) -> None:
+    def _begin(self, head: Columns) -> None:
         table = self.excerpt.table
         row_bytes = sum(len("".join(cells)) + len(cells) for cells in head) / len(head[0])
         rows = 1 + int(self._data_size * (5 if table.layout.packing else 1) / row_bytes)
@@ -140,7 +141,7 @@ def _read_sample(files: Iterable[_File]) -> dict[tuple[str, ...], Excerpt]:
         for table in file.read():
             sample = samples.setdefault(header_of(table), Excerpt(table, keeps_all=True))
             for block, place in placed_blocks(table, file.path):
-                size += sum(len("".join(cells)) + 8 * len(cells) for cells in block)
+                size += sum(len("".join(cells)) + 8 * len(cells) for cells in Block(block))
                 if size > TEXT_BYTES_MAX:
                     raise BadSample(f"{file.path} has too many lines for a sample: keep fewer records")
                 sample.add(block, place)

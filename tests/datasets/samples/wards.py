@@ -5,6 +5,8 @@ import io
 import random
 from datetime import date, timedelta
 
+import openpyxl
+
 FIRST = ("Ada", "Ben", "Cora", "Dan", "Eva", "Finn", "Gia", "Hal", "Ida", "Jon", "Kim", "Leo", "Mia", "Zoë")
 SYLLABLES = [first + vowel + last for first, last in ("br", "cl", "dn", "hm", "ks") for vowel in "aeio"]
 DIAGNOSES = {"I10": 40, "E11": 25, "J45": 15, "F32": 10, "M54": 8, "C50": 1.5, "E75.2": 0.3}
@@ -133,3 +135,12 @@ DISGUISES = {
     ),
 }
 """Each gets real rows, and as many invented ones."""
+
+
+def to_workbook(rows, change=lambda book: None):
+    book = openpyxl.Workbook()
+    for row in rows:
+        book.active.append(row)
+    change(book)
+    book.save(stream := io.BytesIO())
+    return stream.getvalue()

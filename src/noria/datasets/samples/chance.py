@@ -13,7 +13,7 @@ from noria.datasets.samples.excerpt import Place
 from noria.datasets.samples.matching import Agreement, Matching, equal_pairs
 from noria.datasets.samples.people import GROUP
 from noria.datasets.tables.forms import is_missing
-from noria.datasets.tables.table import Block
+from noria.datasets.tables.table import Columns
 
 TRIES: Final = 20
 """So many of the commonest agreements are tested, and so many of the least likely."""
@@ -61,7 +61,7 @@ class Judge:
         The columns with a person's number, which no other column explains.
     """
 
-    def __init__(self, matching: Matching, excerpt: Block, keys: set[int]) -> None:
+    def __init__(self, matching: Matching, excerpt: Columns, keys: set[int]) -> None:
         self._matching = matching
         self._excerpt = excerpt
         self._keys = keys
@@ -73,14 +73,11 @@ class Judge:
     def _frequencies(self, prior: float) -> list[list[float]]:
         """Return for each cell of the sample the chance that a given record has its value."""
         shares = []
-        for column, cells in zip(self._matching.columns, self._excerpt, strict=True):
-            seen = Counter(cells)
+        for column in self._matching.columns:
             # A value that is in the data only once may be there because it was copied.
             rare = column.hit_rate(prior) / self._matching.count
             common = {
-                cell: max(number / self._matching.count, seen[cell] / (len(cells) or 1) * (seen[cell] > 4))
-                for cell, number in column.counts.items()
-                if number > 1
+                cell: number / self._matching.count for cell, number in column.counts.items() if number > 1
             }
             # Cells are often missing together, and two gaps tell nothing of a person.
             common |= dict.fromkeys(filter(is_missing, set(column.cells)), 1.0)

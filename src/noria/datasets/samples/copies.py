@@ -7,15 +7,16 @@ from collections.abc import Callable
 from datetime import datetime
 from functools import cache
 from itertools import compress, pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
+from noria._core import Cells
 from noria.datasets.errors import BadSample
 from noria.datasets.samples.chance import Copies, Judge, at_least
 from noria.datasets.samples.excerpt import Excerpt, Place, header_of
-from noria.datasets.samples.matching import Column, Matching
+from noria.datasets.samples.matching import Column, Matching, plain
 from noria.datasets.samples.people import is_key
 from noria.datasets.tables.forms import Form, form_of, is_missing
-from noria.datasets.tables.table import Block, Table
+from noria.datasets.tables.table import Columns, Table
 
 LIMIT: Final = 0.002
 """Matches with a smaller chance are copies."""
@@ -24,8 +25,6 @@ MOST: Final = 0.7
 BANDS: Final = 16
 """To find changed numbers and dates, a column is cut into bands with equally many records."""
 REMEDY: Final = "Everybody can read the sample: write invented records, or let `noria data sample` do it"
-
-Cleaner: TypeAlias = Callable[[list[str]], list[str]]
 
 
 def pair_columns(sample: Table, data: Table) -> list[tuple[int, int]]:
@@ -42,25 +41,21 @@ def pair_columns(sample: Table, data: Table) -> list[tuple[int, int]]:
 class Comparison:
     """Compares a sample with about `size` rows of tables that have one header, and begin with `head`."""
 
-    def __init__(self, sample: Excerpt, pairs: list[tuple[int, int]], head: Block, size: int) -> None:
+    def __init__(self, sample: Excerpt, pairs: list[tuple[int, int]], head: Columns, size: int) -> None:
         self._sample = sample
         # Two tables that number their rows agree there without a copy.
         self._pairs = [pair for pair in pairs if not _counts_rows(sample.columns[pair[0]])] or pairs
-        self._cleaners: list[Cleaner] = []
-        self._cells: Block = []
+        self._cells: Columns = []
         for ours, theirs in self._pairs:
-            form = form_of(head[theirs])
-            clean = _cleaner(form, head[theirs])
-            self._cleaners.append(clean)
-            self._cells.append(clean(_respell(sample.columns[ours], sample.forms[ours], form, head[theirs])))
-        self._matching = Matching(self._cells, self._select(head), size)
+            self._cells.append(plain(_respell(sample.columns[ours], sample.forms[ours], head[theirs])))
+        self._matching = Matching(self._cells, self._select(head), [each for _, each in self._pairs], size)
 
-    def add(self, block: Block, place: Place) -> None:
+    def add(self, block: Cells, place: Place) -> None:
         """Compare more rows of the data."""
-        self._matching.add(self._select(block), place)
+        self._matching.add(block, place)
 
-    def _select(self, block: Block) -> Block:
-        return [clean(block[theirs]) for (_, theirs), clean in zip(self._pairs, self._cleaners, strict=True)]
+    def _select(self, columns: Columns) -> Columns:
+        return [plain(columns[theirs]) for _, theirs in self._pairs]
 
     def finish(self, data: Excerpt) -> list[str]:
         """Raise `BadSample` for copies, and return warnings of matches that may be chance."""
@@ -104,7 +99,7 @@ class Comparison:
             ]
         return []
 
-    def _refuse_near_copies(self, data: Excerpt, excerpt: Block, keys: set[int]) -> None:
+    def _refuse_near_copies(self, data: Excerpt, excerpt: Columns, keys: set[int]) -> None:
         """Compare again with bands for numbers and dates, which rounding or noise seldom leaves."""
         real = list(excerpt)
         given = list(self._cells)
@@ -114,8 +109,8 @@ class Comparison:
                 given[index] = list(map(band, given[index]))
         if real == excerpt:
             return
-        matching = Matching(given, real, len(data.places))
-        matching.add(real, data.places)
+        matching = Matching(given, real, list(range(len(real))), len(data.places))
+        matching.add(Cells(real), data.places)
         for copies in Judge(matching, real, keys).copies(NEAR_LIMIT):
             if copies.is_certain:
                 raise BadSample(
@@ -142,17 +137,9 @@ def _counts_rows(cells: list[str]) -> bool:
     return len(numbers) == len(cells) > 2 and numbers[0] <= 1 and is_consecutive
 
 
-def _cleaner(form: Form, head: list[str]) -> Cleaner:
-    """Return what removes capitals and blanks from a column of the data, at the least cost."""
-    if any(cell != cell.strip() for cell in head):
-        return lambda cells: list(map(str.casefold, map(str.strip, cells)))
-    if form.kind in ("text", "empty"):
-        return lambda cells: list(map(str.casefold, cells))
-    return lambda cells: cells
-
-
-def _respell(cells: list[str], own: Form, form: Form, head: list[str]) -> list[str]:
+def _respell(cells: list[str], own: Form, head: list[str]) -> list[str]:
     """Write a column of the sample as the data would write its values."""
+    form = form_of(head)
     values = [(cell, form.parse(cell)) for cell in head[:100]]
     is_regular = all(form.write(value) == cell for cell, value in values if value is not None)
     blank = next(filter(is_missing, head), "")

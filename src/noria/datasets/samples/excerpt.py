@@ -9,8 +9,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from noria._core import Cells
 from noria.datasets.tables.forms import Form, form_of
-from noria.datasets.tables.table import Block, Table, to_block
+from noria.datasets.tables.table import Columns, Table, to_columns
 
 ROWS_MAX: Final = 20_000
 CELLS_MAX: Final = 300_000
@@ -27,12 +28,12 @@ def header_of(table: Table) -> tuple[str, ...]:
     return tuple(name.strip().casefold() for name in table.columns)
 
 
-def placed_blocks(table: Table, path: Path) -> Iterator[tuple[Block, Place]]:
+def placed_blocks(table: Table, path: Path) -> Iterator[tuple[Cells, Place]]:
     """Yield each block with the place of its first row."""
     line = table.first_line
     for block in table.blocks:
-        yield block, (path, line)
-        line += len(block[0])
+        yield block.cells, (path, line)
+        line += block.cells.height
 
 
 class Excerpt:
@@ -59,19 +60,18 @@ class Excerpt:
         self.size = 0
         self.total: Place | None = None
 
-    def add(self, block: Block, place: Place) -> None:
+    def add(self, block: Cells, place: Place) -> None:
         """Offer more rows."""
         path, line = place
-        length = len(block[0])
-        self.count += length
+        self.count += block.height
         self._find_total(block, place)
-        for index in self._choose(length, self.share):
-            row = tuple([column[index] for column in block])
+        for index in self._choose(block.height, self.share):
+            row = block.row(index)
             if content := "".join(row).strip():
                 self._rows.append(row)
                 self.places.append((path, line + index))
                 self.size += len(content)
-        rows_max = min(ROWS_MAX, max(200, CELLS_MAX // len(block)))
+        rows_max = min(ROWS_MAX, max(200, CELLS_MAX // block.width))
         while not self._keeps_all and (len(self._rows) > rows_max or self.size > CHARACTERS_MAX):
             kept = self._choose(len(self._rows), 0.5)
             self._rows = [self._rows[index] for index in kept]
@@ -79,13 +79,14 @@ class Excerpt:
             self.size //= 2
             self.share /= 2
 
-    def _find_total(self, block: Block, place: Place) -> None:
+    def _find_total(self, block: Cells, place: Place) -> None:
         path, line = place
         if self.total and self.total[0] == path:
             self.total = None
-        for index in range(len(block[0]))[-3:]:
-            label = next((column[index] for column in block if column[index].strip()), "")
-            if _TOTAL.fullmatch(label.strip()) and not any(column.count(label) > 1 for column in block):
+        for index in range(block.height)[-3:]:
+            row = block.row(index)
+            label = next(filter(str.strip, row), "")
+            if _TOTAL.fullmatch(label.strip()) and block.column(row.index(label)).count(label) == 1:
                 self.total = path, line + index
 
     def doubts(self) -> list[str]:
@@ -104,9 +105,9 @@ class Excerpt:
         return sorted(self._chance.sample(range(length), count))
 
     @cached_property
-    def columns(self) -> Block:
+    def columns(self) -> Columns:
         """The kept rows, once all are offered."""
-        return to_block(self._rows, len(self.table.columns))
+        return to_columns(self._rows, len(self.table.columns))
 
     @cached_property
     def forms(self) -> list[Form]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import random
 import tempfile
-from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria._core import Cells, RowFinder
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.excerpt import Excerpt, placed_blocks
@@ -115,14 +115,14 @@ def _invent(
     invented = []
     for excerpt, table in zip(excerpts, read_tables(name, path), strict=True):
         inventors = _inventors(excerpt, rows, chance) if excerpt.places else []
-        offers = [set(inventor.offers) for inventor in inventors]
-        counts: list[Counter[str]] = [Counter() for _ in inventors]
+        finders = [RowFinder([index], Cells([each.offers]), 0) for index, each in enumerate(inventors)]
         for block in table.blocks:
-            for count, wanted, cells in zip(counts, offers, block, strict=False):
-                count.update(filter(wanted.__contains__, cells) if wanted else ())
+            for finder in finders:
+                finder.add(block.cells)
         columns = []
-        for column, inventor, count in zip(excerpt.table.columns, inventors, counts, strict=False):
-            cells = inventor.choose(count, is_key=is_key(column))
+        for column, inventor, finder in zip(excerpt.table.columns, inventors, finders, strict=False):
+            counts = dict(zip(inventor.offers, finder.counts(), strict=True))
+            cells = inventor.choose(counts, is_key=is_key(column))
             columns.append(keys.setdefault(column, cells) if is_key(column) else cells)
         taken = [inventor.taken(cells) for inventor, cells in zip(inventors, columns, strict=True)]
         invented.append(Invented(excerpt.table, list(map(list, zip(*columns, strict=True))), taken))

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 import random
 import re
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import compress, count
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import cached_property
 from operator import eq
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
+from noria._core import Cells, RowFinder
 from noria.datasets.samples.excerpt import Place
-from noria.datasets.tables.table import Block
+from noria.datasets.tables.table import Columns, to_columns
 
 PROBES_MAX: Final = 1_000
-COUNT_MAX: Final = 50
-"""A value is counted only this far. The excerpt gives the frequency of a commoner one."""
 LOOKUPS: Final = 4_000_000
 COMPARISONS: Final = 50_000
 """Beyond the fewest keys, a pass looks up this many rows, and compares this many pairs."""
@@ -40,20 +39,17 @@ class Column:
         The sample's values with another last digit. They are in the data if its numbers lie close together.
     """
 
-    def __init__(self, cells: list[str], head: list[str]) -> None:
+    def __init__(self, cells: list[str], head: list[str], position: int) -> None:
         self.cells = cells
         self.probes = head[:PROBES_MAX]
-        different = set(cells)
         self.decoys = {decoy for cell in list(dict.fromkeys(cells))[:PROBES_MAX] for decoy in _decoys(cell)}
-        self.counts: Counter[str] = Counter()
-        self._wanted = different | self.decoys | set(self.probes)
+        self._wanted = list({*cells, *self.decoys, *self.probes})
+        self.finder = RowFinder([position], Cells([self._wanted]), 0)
 
-    def add(self, cells: list[str]) -> None:
-        """Count more cells of the data."""
-        if self._wanted:
-            found = list(filter(self._wanted.__contains__, cells))
-            self.counts.update(found)
-            self._wanted -= {cell for cell in set(found) if self.counts[cell] >= COUNT_MAX}
+    @cached_property
+    def counts(self) -> dict[str, int]:
+        """How often the data has each of these values, once `finder` has seen all of it."""
+        return dict(zip(self._wanted, self.finder.counts(), strict=True))
 
     def hit_rate(self, prior: float) -> float:
         """Return the chance that an invented value is in the data. `prior` counts as that many more hits."""
@@ -69,8 +65,15 @@ def _decoys(cell: str) -> Iterator[str]:
             yield f"{cell[:at]}{(int(found[0]) + step) % 10}{cell[at + 1 :]}"
 
 
+def plain(cells: Iterable[str]) -> list[str]:
+    """Return cells as they are compared: without capitals and outer blanks."""
+    return list(map(str.casefold, map(str.strip, cells)))
+
+
 class Matching:
-    """Compares the columns of a sample with those of about `size` rows, which begin with `head`.
+    """Compares the `plain` columns of a sample with about `size` rows, which begin with `head`.
+
+    `positions` says where the data has these columns.
 
     Attributes
     ----------
@@ -78,42 +81,38 @@ class Matching:
         For a row of the sample and each way to agree with it: how many records do, and the first.
     """
 
-    def __init__(self, sample: Block, head: Block, size: int) -> None:
-        self.columns = [Column(cells, first) for cells, first in zip(sample, head, strict=True)]
+    def __init__(self, sample: Columns, head: Columns, positions: list[int], size: int) -> None:
+        self.columns = list(map(Column, sample, head, positions))
         self.rows = list(zip(*sample, strict=True))
         self.count = 0
         self.matches: dict[int, dict[Agreement, tuple[int, Place]]] = {}
+        self._positions = positions
         fewest, most = KEYS
         number = max(fewest, min(most, LOOKUPS // (size + 50 * len(self.rows))))
-        self._hits_max = max(20, COMPARISONS // (number * len(self.rows)))
+        hits_max = max(20, COMPARISONS // (number * len(self.rows)))
         chances = [_collision_rate(cells + first) for cells, first in zip(sample, head, strict=True)]
-        keys = _choose_keys(chances, self._hits_max / 8 / size, number)
-        self._indexes = {key: _index(sample, key) for key in keys}
-        self._hits: Counter[tuple[tuple[int, ...], Any]] = Counter()
+        self._keys: list[tuple[RowFinder, list[list[int]]]] = []
+        for key in _choose_keys(chances, hits_max / 8 / size, number):
+            index = _index(sample, key)
+            finder = RowFinder([positions[each] for each in key], Cells(to_columns(index, 0)), hits_max)
+            self._keys.append((finder, list(index.values())))
 
-    def add(self, block: Block, places: Sequence[Place] | Place) -> None:
+    def add(self, block: Cells, places: Sequence[Place] | Place) -> None:
         """Compare more rows of the data. `places` has each row's place, or the first one's."""
-        self.count += len(block[0])
-        for column, cells in zip(self.columns, block, strict=True):
-            column.add(cells)
-        for theirs, ours in sorted(self._candidates(block)):
-            agreement = tuple(map(eq, self.rows[ours], [cells[theirs] for cells in block]))
-            known = self.matches.setdefault(ours, {})
-            number, place = known.get(agreement) or (0, _place(places, theirs))
-            known[agreement] = number + 1, place
-
-    def _candidates(self, block: Block) -> set[tuple[int, int]]:
-        pairs: set[tuple[int, int]] = set()
-        for key, index in self._indexes.items():
-            if not index:
-                continue
-            for theirs in compress(count(), map(index.__contains__, _values(block, key))):
-                value = next(iter(_values([[block[each][theirs]] for each in key], range(len(key)))))
-                pairs.update((theirs, ours) for ours in index.get(value, ()))
-                self._hits[key, value] += 1
-                if self._hits[key, value] >= self._hits_max:
-                    index.pop(value, None)
-        return pairs
+        self.count += block.height
+        for column in self.columns:
+            column.finder.add(block)
+        candidates: dict[int, set[int]] = defaultdict(set)
+        for finder, rows in self._keys:
+            for theirs, value in finder.add(block):
+                candidates[theirs].update(rows[value])
+        for theirs in sorted(candidates):
+            record = plain(map(block.row(theirs).__getitem__, self._positions))
+            for ours in sorted(candidates[theirs]):
+                agreement = tuple(map(eq, self.rows[ours], record))
+                known = self.matches.setdefault(ours, {})
+                number, place = known.get(agreement) or (0, _place(places, theirs))
+                known[agreement] = number + 1, place
 
 
 def _place(places: Sequence[Place] | Place, row: int) -> Place:
@@ -122,19 +121,16 @@ def _place(places: Sequence[Place] | Place, row: int) -> Place:
     return places[row]
 
 
-def _values(block: Block, key: Sequence[int]) -> Any:
-    return block[key[0]] if len(key) == 1 else zip(*(block[each] for each in key), strict=True)
-
-
-def _index(sample: Block, key: tuple[int, ...]) -> dict[Any, list[int]]:
-    index: dict[Any, list[int]] = {}
-    for row, value in enumerate(_values(sample, key)):
+def _index(sample: Columns, key: tuple[int, ...]) -> dict[tuple[str, ...], list[int]]:
+    """Return the first rows of the sample with each value of a key."""
+    index: dict[tuple[str, ...], list[int]] = {}
+    for row, value in enumerate(zip(*(sample[each] for each in key), strict=True)):
         if len(rows := index.setdefault(value, [])) < 20:
             rows.append(row)
     return index
 
 
-def equal_pairs(values: Any) -> int:
+def equal_pairs(values: Iterable[Hashable]) -> int:
     """Return how many pairs of these values are equal."""
     return sum(number * (number - 1) for number in Counter(values).values()) // 2
 

@@ -76,7 +76,7 @@ class ColumnInventor:
         alphabets = _alphabets(rare)
         return lambda: "".join(map(self._chance.choice, alphabets))
 
-    def choose(self, counts: Counter[str], *, is_key: bool) -> list[str]:
+    def choose(self, counts: dict[str, int], *, is_key: bool) -> list[str]:
         """Return the column. `counts` says how often the data has each of the `offers`."""
         free = [offer for offer in self.offers if not 0 < counts[offer] < GROUP]
         if is_key or 10 * sum(counts[offer] == 1 for offer in self.offers) > 9 * len(self.offers):

@@ -12,14 +12,13 @@ from typing import Final
 
 import openpyxl
 
-from noria.datasets.tables.delimited import ASCII, LEGACY
+from noria.datasets.tables.delimited import LEGACY, encode
 from noria.datasets.tables.forms import is_missing
 from noria.datasets.tables.reading import PACKINGS, TEXT
 from noria.datasets.tables.records import ARRAY, LINES
 from noria.datasets.tables.table import Layout, Table
 from noria.datasets.tables.typed import XLSX
 
-_CODECS: Final = {ASCII: "utf-8", LEGACY: "cp1252"}
 _ACCENTED: Final = "Inventé"
 
 
@@ -61,7 +60,7 @@ def _encoded(invented: Invented) -> bytes:
         row = invented.rows[-1]
         row[max(range(len(row)), key=lambda column: sum(map(str.isalpha, row[column])))] = _ACCENTED
     text = write(invented).replace("\n", layout.line_end)
-    return text.encode(_CODECS.get(layout.encoding, layout.encoding), "surrogateescape")
+    return encode(text, layout.encoding)
 
 
 def _delimited(invented: Invented) -> str:

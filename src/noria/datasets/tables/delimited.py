@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import IO, Final
 
+from noria._core import Cells
 from noria.datasets.tables.forms import form_of, is_missing
-from noria.datasets.tables.table import HEAD_ROWS, Block, Layout, Table, find_header, to_block
+from noria.datasets.tables.table import HEAD_ROWS, Block, Layout, Table, find_header, to_columns
 
 PIECE: Final = 1 << 17
 """The characters of one block. Its cells then stay in the processor's cache."""
@@ -27,6 +28,8 @@ _MARKS: Final = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
+_CODE_PAGE: Final = "".join(bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(256))
+"""cp1252 without its five gaps, so that the bytes of any code page survive."""
 _SEPARATORS: Final = "\t;|,"
 """The comma loses a tie, because it may be a decimal mark."""
 _TABLE: Final = re.compile(r"\.(csv|tsv|tab)(\.\w+)?$", re.IGNORECASE)
@@ -40,6 +43,13 @@ def encoding_of(head: bytes) -> str:
         if 0 not in head[letters:64:2] and head[zeros:64:2].count(0) > len(head[:64]) // 3:
             return name
     return "" if len(re.findall(rb"[\0-\x08\x0e-\x19]", head)) * 50 > len(head) else ASCII
+
+
+def encode(text: str, encoding: str) -> bytes:
+    """Return a text in an encoding that `read_pieces` has noted."""
+    if encoding == LEGACY:
+        return codecs.charmap_encode(text, "replace", codecs.charmap_build(_CODE_PAGE))[0]
+    return text.encode("utf-8" if encoding == ASCII else encoding)
 
 
 def read_pieces(stream: IO[bytes], layout: Layout) -> Iterator[str]:
@@ -69,7 +79,7 @@ def _decode(data: bytes, layout: Layout, *, is_cut: bool) -> str:
         text = codecs.getincrementaldecoder("utf-8-sig")().decode(whole, final=not is_cut)
     except UnicodeDecodeError:
         layout.encoding = LEGACY
-        return data.decode("cp1252", "surrogateescape")
+        return codecs.charmap_decode(data, "strict", _CODE_PAGE)[0]
     if layout.encoding == ASCII:
         layout.encoding = "utf-8"
     return text
@@ -84,7 +94,7 @@ def read_delimited(name: str, pieces: Iterator[str], layout: Layout) -> Table:
     head = list(islice(_rows(lines, layout.separator), HEAD_ROWS))
     table = find_header("", head, layout, may_have_header=bool(layout.separator or _TABLE.search(name)))
     records = head[table.first_line - 1 :][:20]
-    table.quoted = [_is_quoted(cells, first) for cells in to_block(records, len(table.columns))]
+    table.quoted = [_is_quoted(cells, first) for cells in to_columns(records, len(table.columns))]
     lines.seek(0)
     rows = _rows(lines, layout.separator)
     for _ in range(table.first_line - 1):
@@ -136,23 +146,6 @@ def _has_numbers(rows: list[list[str]]) -> bool:
 
 
 def _block(piece: str, separator: str, width: int) -> Block:
-    """Split records into columns. Splitting the whole text is three times as fast as `csv`."""
-    if separator.strip(" ") and (plain := _without_quotes(piece, separator)) is not None:
-        rows = plain.count("\n")
-        cells = plain.replace("\n", f"{separator}\n{separator}").split(separator)
-        cells.pop()
-        if len(cells) == rows * (width + 1) and cells[width :: width + 1].count("\n") == rows:
-            return [cells[column :: width + 1] for column in range(width)]
-    return to_block(_rows(io.StringIO(piece), separator), width)
-
-
-def _without_quotes(piece: str, separator: str) -> str | None:
-    """Remove the quotes around cells; None if one of them is needed."""
-    if '"' not in piece:
-        return piece
-    parts = piece.split('"')
-    inside = "".join(parts[1::2])
-    openings = piece.count(separator + '"') + piece.count('\n"') + piece.startswith('"')
-    if separator in inside or "\n" in inside or 2 * openings + 1 != len(parts):
-        return None
-    return "".join(parts)
+    if separator.strip(" "):
+        return Block(Cells.parse(piece, separator, width))
+    return Block(Cells(to_columns(_rows(io.StringIO(piece), separator), width)))

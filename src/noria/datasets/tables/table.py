@@ -9,6 +9,7 @@ from itertools import chain, islice, zip_longest
 from types import NoneType
 from typing import Final, TypeAlias
 
+from noria._core import Cells
 from noria.datasets.errors import DataError
 from noria.datasets.tables.forms import form_of, is_missing
 
@@ -18,8 +19,28 @@ BLOCK_CELLS: Final = 30_000
 MEMORY_BYTES_MAX: Final = 64 << 20
 """The largest part that cannot be streamed, such as one JSON value or a workbook's texts."""
 
-Block: TypeAlias = list[list[str]]
-"""Columns of equal length. Ragged rows can give a block more columns than the header has."""
+Columns: TypeAlias = list[list[str]]
+"""Columns of equal length."""
+
+
+class Block:
+    """Some rows as a sequence of columns, each made on demand. Ragged rows can add columns."""
+
+    def __init__(self, cells: Cells) -> None:
+        self.cells = cells
+        self._columns: dict[int, list[str]] = {}
+
+    def __len__(self) -> int:
+        return self.cells.width
+
+    def __getitem__(self, index: int) -> list[str]:
+        """Return a column. One beyond the last is empty."""
+        if index not in self._columns:
+            self._columns[index] = self.cells.column(index)
+        return self._columns[index]
+
+    def __iter__(self) -> Iterator[list[str]]:
+        return map(self.__getitem__, range(len(self)))
 
 
 class Unreadable(DataError):
@@ -157,11 +178,11 @@ def text_of(value: object) -> str:
     return str(value)
 
 
-def to_block(rows: Iterable[Sequence[str]], width: int) -> Block:
+def to_columns(rows: Iterable[Sequence[str]], width: int) -> Columns:
     """Turn rows into at least `width` columns."""
     rows = list(rows)
-    block = list(map(list, zip_longest(*rows, fillvalue="")))
-    return block + [[""] * len(rows) for _ in range(width - len(block))]
+    columns = list(map(list, zip_longest(*rows, fillvalue="")))
+    return columns + [[""] * len(rows) for _ in range(width - len(columns))]
 
 
 def typed_table(
@@ -183,4 +204,4 @@ def typed_table(
 
 def _typed_blocks(rows: Iterator[Sequence[object]], columns: list[str]) -> Iterator[Block]:
     while some := list(islice(rows, 1 + BLOCK_CELLS // (len(columns) or 1))):
-        yield to_block((list(map(text_of, row)) for row in some), len(columns))
+        yield Block(Cells(to_columns((list(map(text_of, row)) for row in some), len(columns))))

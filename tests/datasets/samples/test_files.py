@@ -1,9 +1,8 @@
-"""The comparison of a sample with its data."""
+"""A sample's files: their encodings, folders, damage and limits."""
 
+import csv
 import gzip
-import io
 import tracemalloc
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -11,22 +10,16 @@ import pytest
 from noria.datasets import sample
 from noria.datasets.errors import DataError
 from noria.datasets.sample import BadSample, check_sample
+from noria.datasets.samples import excerpt
+from tests.datasets.samples.wards import to_workbook
 
-FILES = Path(__file__).with_name("files")
+FILES = Path(__file__).parents[1] / "files"
 HEADER = "name,age,weight\n"
 REAL, INVENTED = HEADER + "Zoë Müller,41,70.5\nRenée Ash,67,81\n", HEADER + "Chloé Test,30,60.5\n"
 
 
 def workbook(text: str) -> bytes:
-    """A workbook with inline strings; ``files/ward.xlsx`` has shared ones."""
-    cell = '<c t="inlineStr"><is><t>{}</t></is></c>'.format
-    rows = "".join(f"<row>{''.join(map(cell, line.split(',')))}</row>" for line in text.splitlines())
-    with zipfile.ZipFile(stream := io.BytesIO(), "w") as book:
-        book.writestr("xl/workbook.xml", "")
-        book.writestr(
-            "xl/worksheets/sheet1.xml", f'<worksheet xmlns="x"><sheetData>{rows}</sheetData></worksheet>'
-        )
-    return stream.getvalue()
+    return to_workbook(csv.reader(text.splitlines()))
 
 
 FORMS = {
@@ -39,17 +32,6 @@ FORMS = {
     "gzip": lambda text: gzip.compress(text.encode()),
     "xlsx": workbook,
 }
-
-
-@pytest.fixture
-def check(tmp_path):
-    def check(data: str | bytes, invented: str | bytes, suffix=".csv"):
-        paths = tmp_path / f"patients{suffix}", tmp_path / f"invented{suffix}"
-        for path, content in zip(paths, (data, invented), strict=True):
-            path.write_bytes(content.encode() if isinstance(content, str) else content)
-        return check_sample(*paths)
-
-    return check
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -70,10 +52,10 @@ def test_an_invented_sample_in_the_datas_form_takes_its_name(check, form):
 
 
 def test_a_sample_in_ascii_hides_a_code_page(check):
-    plain = HEADER + "Ann,1,2\n"
-    assert check(REAL, plain)[1] == check(HEADER + "Bob,3,4", INVENTED)[1] == []
+    plain = HEADER + "Ann,1,2.5\n"
+    assert check(REAL, plain)[1] == check(HEADER + "Bob,3,4.5", INVENTED)[1] == []
     with pytest.raises(BadSample, match="with a letter such as é"):
-        check((HEADER + "Bob,3,4\n" * 9000 + "é,1,2").encode("cp1252"), plain)
+        check((HEADER + "Bob,3,4.5\n" * 9000 + "é,1,2").encode("cp1252"), plain)
 
 
 def test_only_a_header_may_be_shared(check):
@@ -94,33 +76,15 @@ def test_only_a_header_may_be_shared(check):
     assert "another header" in check(REAL, "name,age\nEve,9\n")[1][0]
 
 
-def test_a_record_that_a_spreadsheet_has_rewritten_gets_a_warning(check):
-    data = "name,born,weight,ill\nAnn,1985-03-04,70.0,true\n"
-    (note,) = check(data, "name,born,weight,ill\nAnn,3/4/1985,70,TRUE\n")[1]
-    assert "resembles line 2 of" in note
-    assert check(data, "name,born,weight,ill\nEve,3/4/1985,70,TRUE\n")[1] == []
-
-
-def test_a_doubt_about_a_header_does_not_displace_that_about_a_record(tmp_path):
-    files = {"data/a.csv": REAL, "data/b.txt": HEADER, "sample/a.csv": HEADER + "ZOË MÜLLER,41,70.50\n"}
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert "resembles line 2 of" in check_sample(tmp_path / "data", tmp_path / "sample")[1][0]
-
-
 def test_a_sample_that_is_much_larger_than_its_data_may_be_the_data(check):
     assert "if you swapped them" in check(INVENTED, REAL + "Bob,1,2\n" * 9)[1][0]
 
 
-@pytest.mark.parametrize("suffix", [".xls", ".json", ".png"])
-def test_other_formats_get_a_warning_unless_they_are_copies(check, suffix):
-    data = {".xls": (FILES / "ward.xls").read_bytes(), ".json": b'{\n"a": 1\n}', ".png": bytes(range(256))}[
-        suffix
-    ]
-    assert "cannot compare" in check(data, data + b" ", suffix)[1][0]
+def test_other_formats_get_a_warning_unless_they_are_copies(check):
+    picture = bytes(range(256))
+    assert "cannot compare" in check(picture, picture + b" ", ".png")[1][0]
     with pytest.raises(BadSample, match="is a copy of"):
-        check(data, data, suffix)
+        check(picture, picture, ".png")
 
 
 def test_a_folder_is_compared_across_its_files(tmp_path):
@@ -145,8 +109,8 @@ def test_a_folder_is_compared_across_its_files(tmp_path):
 
 def test_bad_files_are_named(check, tmp_path, monkeypatch):
     packed = gzip.compress(REAL.encode())
-    for damaged in (packed[:-9], packed[:12] + bytes(40), workbook(REAL)[:-30], workbook("<")):
-        with pytest.raises(BadSample, match=r"patients\.csv is damaged"):
+    for damaged in (packed[:-9], packed[:12] + bytes(40), workbook(REAL)[:-30]):
+        with pytest.raises(DataError, match=r"patients\.csv is damaged"):
             check(damaged, INVENTED)
     with pytest.raises(DataError, match="is empty"):
         check(REAL, "")
@@ -163,12 +127,13 @@ def test_bad_files_are_named(check, tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_long_line_is_read_in_bounded_memory(check, monkeypatch):
-    monkeypatch.setattr(sample, "LINE_MAX", 4097)
-    data = gzip.compress((HEADER + "aaé" * 700_000 + "\n").encode(), 1)
+def test_a_long_table_is_read_in_bounded_memory(check, monkeypatch):
+    monkeypatch.setattr(excerpt, "ROWS_MAX", 500)
+    rows = "".join(f"Name{number},{number % 80},{number % 997}.5\n" for number in range(400_000))
+    data = gzip.compress((HEADER + rows).encode(), 1)
     tracemalloc.start()
     try:
         assert check(data, gzip.compress(INVENTED.encode()))[1] == []
-        assert tracemalloc.get_traced_memory()[1] < 1 << 20
+        assert tracemalloc.get_traced_memory()[1] < len(rows) // 2
     finally:
         tracemalloc.stop()

@@ -1,0 +1,71 @@
+//! The cells of a private data set's tables.
+
+use pyo3::exceptions::{PyIndexError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::{PyList, PyString, PyTuple};
+
+#[pyclass(frozen, module = "noria._core")]
+struct Cells(noria_tables::Cells);
+
+#[pymethods]
+impl Cells {
+    #[new]
+    fn new(columns: Vec<Vec<Bound<'_, PyString>>>) -> Self {
+        let texts: Vec<Vec<_>> =
+            columns.iter().map(|column| column.iter().map(PyStringMethods::to_string_lossy).collect()).collect();
+        Self(noria_tables::Cells::from_columns(&texts))
+    }
+
+    #[staticmethod]
+    fn parse(text: &str, separator: char, width: usize) -> PyResult<Self> {
+        match u8::try_from(separator) {
+            Ok(byte) if byte.is_ascii() => Ok(Self(noria_tables::Cells::parse(text, byte, width))),
+            _ => Err(PyValueError::new_err("the separator must be ASCII")),
+        }
+    }
+
+    #[getter]
+    fn height(&self) -> usize {
+        self.0.height()
+    }
+
+    #[getter]
+    fn width(&self) -> usize {
+        self.0.width()
+    }
+
+    fn column<'py>(&self, py: Python<'py>, column: usize) -> PyResult<Bound<'py, PyList>> {
+        PyList::new(py, (0..self.0.height()).map(|row| self.0.cell(row, column)))
+    }
+
+    fn row<'py>(&self, py: Python<'py>, row: usize) -> PyResult<Bound<'py, PyTuple>> {
+        if row >= self.0.height() {
+            return Err(PyIndexError::new_err("there is no such row"));
+        }
+        PyTuple::new(py, (0..self.0.width()).map(|column| self.0.cell(row, column)))
+    }
+}
+
+#[pyclass(module = "noria._core")]
+struct RowFinder(noria_tables::Finder);
+
+#[pymethods]
+impl RowFinder {
+    #[new]
+    fn new(columns: Vec<usize>, values: PyRef<'_, Cells>, limit: u64) -> Self {
+        Self(noria_tables::Finder::new(columns, &values.0, limit))
+    }
+
+    fn add(&mut self, cells: PyRef<'_, Cells>) -> Vec<(usize, usize)> {
+        self.0.add(&cells.0)
+    }
+
+    fn counts(&self) -> Vec<u64> {
+        self.0.counts()
+    }
+}
+
+pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Cells>()?;
+    module.add_class::<RowFinder>()
+}
