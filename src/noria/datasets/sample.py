@@ -15,6 +15,7 @@ from noria.datasets.samples.copies import Comparison, pair_columns
 from noria.datasets.samples.excerpt import Excerpt, Place, header_of, placed_blocks
 from noria.datasets.samples.hidden import public_bytes, refuse_hidden
 from noria.datasets.samples.likeness import RISK, compare_columns, compare_layouts
+from noria.datasets.samples.people import doubt_headers
 from noria.datasets.tables.formats import refuse_unreadable
 from noria.datasets.tables.reading import read_tables
 from noria.datasets.tables.table import Block, Columns, Table, UnknownFormat
@@ -130,7 +131,7 @@ class _Group:
 
     def finish(self) -> list[str]:
         notes = [note for comparison in self._comparisons for note in comparison.finish(self.excerpt)]
-        return notes + self.excerpt.doubts()
+        return notes + self.excerpt.doubts() + doubt_headers(self.excerpt)
 
 
 def _read_sample(files: Iterable[_File]) -> dict[tuple[str, ...], Excerpt]:

@@ -7,6 +7,7 @@ import pytest
 
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import find_folders
+from tests.cli.command import noria_dev
 from tests.datasets.samples.wards import patients, table, to_csv
 from tests.datasets.test_owner_commands import PUBLISH, Hospital, hospital  # noqa: F401
 
@@ -58,6 +59,7 @@ async def test_a_file_that_no_script_reads_costs_no_gas(ward: Hospital) -> None:
 
 async def test_a_new_wallet_draws_on_the_faucet(ward: Hospital, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NORIA_WALLET", str(Path("wallet").resolve()))
-    done = await ward.run("publish", "patients.csv", "--yes")
+    with noria_dev("--quiet") as node:
+        done = await ward.run("publish", "patients.csv", "--yes", "--node", node.url)
     assert "the faucet sent" in done.stderr
-    assert (await ward.entry()).is_open
+    assert "is open" in done.stdout

@@ -85,6 +85,26 @@ def test_one_renamed_record_is_found_at_the_end_of_a_long_table(check):
         check(to_csv(data), to_csv(sample))
 
 
+@pytest.mark.parametrize("columns", [(2, 3), (4, 6, 7)])
+def test_one_row_with_a_records_unique_values_is_refused(check, columns):
+    data = table(patients, 1, 400)
+    data[100][6:] = "Q87.4", "187.3"
+    sample = table(patients, 2, 30)
+    for column in columns:
+        sample[7][column] = data[100][column]
+    with pytest.raises(BadSample, match=r"line 8 of \S+ repeats line 101"):
+        check(to_csv(data), to_csv(sample))
+
+
+def test_real_names_in_another_order_are_refused(check):
+    data = table(patients, 1, 300)
+    sample = table(patients, 2, 30)
+    for invented, real in zip(sample[1:], data[1:], strict=False):
+        invented[2] = ", ".join(real[2].split()[::-1])
+    with pytest.raises(BadSample, match=f"the column 'name' .*{COPY}"):
+        check(to_csv(data), to_csv(sample))
+
+
 def test_one_real_id_gets_a_warning(check):
     data = table(patients, 1, 300)
     sample = table(patients, 2, 30)

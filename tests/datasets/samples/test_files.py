@@ -62,6 +62,7 @@ def test_only_a_header_may_be_shared(check):
     for data, invented, suffix in [
         ("name,ill\nAnn,flu\nBob,flu\n", "name,ill\nAnn,flu\n", ".csv"),
         ("name\nAnn\nBob\n", "name\nAnn\n", ".csv"),
+        ("Ann,40\nBob,50\n", "Ann,40\nEve,9\n", ".csv"),
         (REAL, "Renée Ash,67,81\n", ".csv"),
         ("Ann,40\nBob,50\n", "name,age\nAnn,40\n", ".csv"),
         ('{"name": "Ann", "age": 4}\n', '{"name": "Ann", "age": 4}\n', ".jsonl"),
@@ -70,7 +71,6 @@ def test_only_a_header_may_be_shared(check):
     ]:
         with pytest.raises(BadSample, match="invented record"):
             check(data, invented, suffix)
-    assert "make sure that it is a header" in check("Ann,40\nBob,50\n", "Ann,40\nEve,9\n")[1][0]
     for title in ("Ward 7,,\n,,\n", "Ward 7\n"):
         assert "make sure that it is a header" in check(title + REAL, title + INVENTED)[1][0]
     assert "another header" in check(REAL, "name,age\nEve,9\n")[1][0]

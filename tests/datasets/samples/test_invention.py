@@ -70,6 +70,26 @@ def test_a_person_with_many_rows_is_no_group(invent):
     )
 
 
+@pytest.mark.parametrize("columns", [(0, 1, 2, 3), (1, 2, 3), (0, 3)])
+def test_a_person_with_many_rows_is_found_without_a_telling_header(invent, columns):
+    chance = random.Random(1)
+    people = [[row[2], row[6], chance.randint(20, 90)] for row in table(patients, 1, 60)[1:]]
+    rows = [*people * 3, *[["Zebulon Quist", "Q87.4", 104]] * 25]
+    data = [["who", "code", "age", "level"], *([*row, f"{chance.gauss(5, 1):.2f}"] for row in rows)]
+    sample = invented_columns(invent, [[row[each] for each in columns] for row in data])
+    assert not {"Zebulon Quist", "Q87.4", "104"} & {cell for cells in sample.values() for cell in cells}
+    assert "I10" in sample.get("code", ["I10"])
+
+
+def test_headers_that_may_tell_of_a_person_get_a_warning(invent):
+    names = [row[2] for row in ROWS[:30]]
+    genes = [["gene", *names], *([f"G{row}", *(row * 31 + each for each in range(30))] for row in range(40))]
+    assert "look like names" in invent(to_csv(genes)).warnings[0]
+    flags = [["dx_A", "dx_B", "dx_Q87.4"], *([row % 2, 1 - row % 2, int(row == 7)] for row in range(99))]
+    assert "'dx_Q87.4'" in invent(to_csv(flags)).warnings[0]
+    assert invent(to_csv([HEADER, *ROWS])).warnings == []
+
+
 def test_codes_and_missing_values_are_kept(invent):
     chance = random.Random(1)
     rows = []
@@ -173,7 +193,7 @@ def test_the_preview_lists_what_comes_from_the_data_and_hides_nothing(invent):
     lines = preview(invent(to_csv(rows)))
     assert lines[0] == "data.csv: 100 invented records"
     assert lines[7:] == [
-        "from the data, each shared by at least 10 people:",
+        "from the data, each shared by at least 10 records:",
         "  sex: F | M",
         "  diagnosis: E11 | F32 | I10 | J45 | M54",
         "  ward: A\\u001b[2J",

@@ -32,8 +32,8 @@ def sample(
 ) -> None:
     """Invent a public sample in the form of your data.
 
-    It has the data's columns, separators, forms of numbers and dates, and missing values. It takes from the
-    records only what at least ten people share. This needs no chain.
+    It has the data's columns, separators, forms of numbers and dates, and missing values. Besides the
+    headers, it takes only what at least ten records share. This needs no chain.
     """
     output = output or Path(f"sample-{data.name or data.resolve().name}")
     if os.path.lexists(output):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect
+from collections import Counter
 from collections.abc import Callable
 from datetime import datetime
 from functools import cache
@@ -14,12 +16,13 @@ from noria.datasets.errors import BadSample
 from noria.datasets.samples.chance import Copies, Judge, at_least
 from noria.datasets.samples.excerpt import Excerpt, Place, header_of
 from noria.datasets.samples.matching import Column, Matching, plain
-from noria.datasets.samples.people import is_key
+from noria.datasets.samples.people import is_key, is_personal
 from noria.datasets.tables.forms import Form, form_of, is_missing
 from noria.datasets.tables.table import Columns, Table
 
 LIMIT: Final = 0.002
 """Matches with a smaller chance are copies."""
+PAIR_LIMIT: Final = 0.01
 NEAR_LIMIT: Final = 1e-7
 MOST: Final = 0.7
 BANDS: Final = 16
@@ -72,9 +75,30 @@ class Comparison:
                 notes = [f"{self._describe(copies)}: share the sample only if these values identify nobody"]
         for (ours, _), column in zip(self._pairs, self._matching.columns, strict=True):
             notes += self._check_unique_values(ours, column)
+        self._refuse_rare_pairs()
         if data.share > 0.2:
             self._refuse_near_copies(data, excerpt, keys)
         return notes
+
+    def _refuse_rare_pairs(self) -> None:
+        """Refuse a row with three values that only one record has, or with two if one identifies people."""
+        personal = [is_personal(self._sample.table.columns[ours]) for ours, _ in self._pairs]
+        owners = [list(map(Column.owner, self._matching.columns, row)) for row in self._matching.rows]
+        sizes = [sum(map(bool, row)) for row in owners]
+        # The rows that chance would give: each unique value could as well be any other record's.
+        threes = sum(math.comb(size, 3) for size in sizes) / max(1, self._matching.count) ** 2
+        pairs = sum(
+            sum(map(bool, compress(row, personal))) * (size - 1)
+            for row, size in zip(owners, sizes, strict=True)
+        )
+        twos = pairs / max(1, self._matching.count)
+        for number, row in enumerate(owners):
+            for place, size in Counter(filter(None, row)).items():
+                agreement = tuple(each == place for each in row)
+                is_named = size == 2 and any(compress(personal, agreement)) and twos < PAIR_LIMIT
+                if is_named or (size > 2 and threes < LIMIT):
+                    copies = Copies(number, place, agreement, 1, is_certain=True)
+                    raise BadSample(f"{self._describe(copies)}, whose values no other record has. {REMEDY}")
 
     def _is_nearly_all(self, copies: Copies) -> bool:
         """Return whether most of the sample is real, however its columns depend on each other."""
@@ -83,7 +107,7 @@ class Comparison:
 
     def _check_unique_values(self, ours: int, column: Column) -> list[str]:
         values = {cell for cell in column.cells if not is_missing(cell)}
-        hits = [cell for cell in values if column.counts[cell] == 1]
+        hits = [cell for cell in values if column.owner(cell)]
         if not hits or _counts_rows(self._sample.columns[ours]):
             return []
         path, line = self._sample.places[min(map(column.cells.index, hits[:100]))]

@@ -14,7 +14,7 @@ from noria.datasets.tables.forms import Form, form_of
 from noria.datasets.tables.table import Columns, Table, to_columns
 
 ROWS_MAX: Final = 20_000
-CELLS_MAX: Final = 300_000
+CELLS_MAX: Final = 150_000
 CHARACTERS_MAX: Final = 16 << 20
 
 _TOTAL: Final = re.compile(r"(grand )?totals?:?|sum(me)?:?|(ins)?gesamt:?|totale?|totaal", re.IGNORECASE)

@@ -12,7 +12,7 @@ from noria._core import Cells, RowFinder
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.excerpt import Excerpt, placed_blocks
-from noria.datasets.samples.people import People, is_key
+from noria.datasets.samples.people import People, doubt_headers, is_key
 from noria.datasets.samples.values import ColumnInventor
 from noria.datasets.samples.writing import Invented, can_write, write_file
 from noria.datasets.tables.formats import refuse_unreadable
@@ -150,4 +150,4 @@ def _check(data: Path, sample: InventedSample) -> None:
 
 def _doubts(name: str, excerpt: Excerpt) -> list[str]:
     header = f"the sample takes the first line of {name} for a header: make sure that it is no record"
-    return [header] * excerpt.table.is_header_doubtful + excerpt.doubts()
+    return [header] * excerpt.table.is_header_doubtful + excerpt.doubts() + doubt_headers(excerpt)

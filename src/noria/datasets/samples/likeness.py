@@ -12,7 +12,7 @@ from noria.datasets.errors import BadSample
 from noria.datasets.samples.chance import at_least
 from noria.datasets.samples.copies import pair_columns
 from noria.datasets.samples.excerpt import Excerpt, header_of, spread
-from noria.datasets.samples.people import People
+from noria.datasets.samples.people import GROUP
 from noria.datasets.tables.delimited import ASCII, LEGACY
 from noria.datasets.tables.forms import CELLS_MAX, Form, NumberForm, is_missing
 from noria.datasets.tables.reading import TEXT
@@ -81,14 +81,13 @@ def compare_columns(data: Excerpt, sample: Excerpt, path: Path) -> Iterator[str]
             yield f"{path} has no records, so a script cannot be tried on it"
         return
     _refuse_remarks(data, sample, path)
-    people = People(data)
     for ours, theirs in pair_columns(sample.table, data.table):
         name = sample.table.columns[ours]
         column = _Pair(data.columns[theirs], data.forms[theirs], sample.columns[ours], sample.forms[ours])
         fault = (
             column.other_form() or column.other_blank() or _other_type(data.table, theirs, sample.table, ours)
         )
-        if fault := fault or column.other_codes(people.shared(theirs)):
+        if fault := fault or column.other_codes():
             raise BadSample(f"the column {name!r:.40} of {path} {fault}, {WRONG}: {REMEDY}")
         if lack := column.lack():
             yield f"the column {name!r:.40} of {path} {lack}, {RISK}"
@@ -167,9 +166,9 @@ class _Pair:
             return f"has {min(ours - theirs)!r} for a missing value and the data's has {min(theirs)!r}"
         return ""
 
-    def other_codes(self, shared: dict[str, int]) -> str:
+    def other_codes(self) -> str:
         """Say that the sample spells the data's few categories differently."""
-        codes = {cell for cell in self._real_values if cell in shared}
+        codes = {cell for cell in self._real_values if self._real[cell] >= GROUP}
         if (
             not codes
             or len(self._real_values) > CODES_MAX

@@ -11,11 +11,13 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import chain
 from operator import eq
 from typing import Final, TypeAlias
 
 from noria._core import Cells, RowFinder
 from noria.datasets.samples.excerpt import Place
+from noria.datasets.tables.forms import is_missing
 from noria.datasets.tables.table import Columns, to_columns
 
 PROBES_MAX: Final = 1_000
@@ -43,19 +45,42 @@ class Column:
         self.cells = cells
         self.probes = head[:PROBES_MAX]
         self.decoys = {decoy for cell in list(dict.fromkeys(cells))[:PROBES_MAX] for decoy in _decoys(cell)}
-        self._wanted = list({*cells, *self.decoys, *self.probes})
-        self.finder = RowFinder([position], Cells([self._wanted]), 0)
+        self._spellings = {cell: _spellings(cell) for cell in cells}
+        self._wanted = list({*chain(*self._spellings.values()), *self.decoys, *self.probes})
+        self._finder = RowFinder([position], Cells([self._wanted]), 1)
+        self._first: dict[str, Place] = {}
+
+    def add(self, block: Cells, places: Sequence[Place] | Place) -> None:
+        """Count more rows of the data."""
+        for row, value in self._finder.add(block):
+            self._first[self._wanted[value]] = _place(places, row)
+
+    def owner(self, cell: str) -> Place | None:
+        """Return the only record with a cell of the sample, if there is exactly one."""
+        found = [each for each in self._spellings[cell] if self.counts[each]]
+        is_unique = found and self.counts[found[0]] == 1 and not is_missing(cell)
+        return self._first[found[0]] if is_unique else None
 
     @cached_property
     def counts(self) -> dict[str, int]:
-        """How often the data has each of these values, once `finder` has seen all of it."""
-        return dict(zip(self._wanted, self.finder.counts(), strict=True))
+        """How often the data has each of these values, once all of it is added."""
+        return dict(zip(self._wanted, self._finder.counts(), strict=True))
 
     def hit_rate(self, prior: float) -> float:
         """Return the chance that an invented value is in the data. `prior` counts as that many more hits."""
         recurring = sum(self.counts[probe] > 1 for probe in self.probes)
         present = sum(self.counts[decoy] > 0 for decoy in self.decoys)
         return min(1.0, max((recurring + prior) / len(self.probes), present / (len(self.decoys) or 1)))
+
+
+def _spellings(cell: str) -> list[str]:
+    """Return a text, and if it may be a name, the same with the family name at the other end."""
+    words = cell.replace(",", " ").split()
+    if not 2 <= len(words) <= 4 or any(map(str.isdigit, cell)):
+        return [cell]
+    *given, family = words
+    turned = " ".join([family, *given])
+    return [cell, " ".join([*words[1:], words[0]]), turned, turned.replace(" ", ", ", 1)]
 
 
 def _decoys(cell: str) -> Iterator[str]:
@@ -101,7 +126,7 @@ class Matching:
         """Compare more rows of the data. `places` has each row's place, or the first one's."""
         self.count += block.height
         for column in self.columns:
-            column.finder.add(block)
+            column.add(block, places)
         candidates: dict[int, set[int]] = defaultdict(set)
         for finder, rows in self._keys:
             for theirs, value in finder.add(block):

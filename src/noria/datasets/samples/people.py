@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import random
 import re
 from collections import Counter
+from collections.abc import Collection
 from typing import Final
 
 from noria.datasets.samples.excerpt import Excerpt
+from noria.datasets.tables.forms import is_missing
 
 GROUP: Final = 10
 """A value that this many people share describes none of them."""
@@ -15,12 +18,16 @@ COLUMNS_MAX: Final = 30
 
 _PEOPLE: Final = "patient|subject|person|participant|respondent|customer|client|user|member|employee|student"
 _KEY: Final = re.compile(
-    rf"({_PEOPLE}|case)?(id|key|no|nr|number)|{_PEOPLE}|mrn|ssn|nhs(no|number)?|[ep]id|usubjid"
+    rf"({_PEOPLE}|case)?(id|key|no|nr|number)|{_PEOPLE}|mrn|ssn|nhs(no|number)?|[ep]id|usubjid|"
+    r"(pat|patienten|fall|vers|versicherten|kunden|personal)(id|nr|nummer)|pseudonym"
 )
 _NAME: Final = re.compile(
     rf"({_PEOPLE}|first|last|full|given|family|sur|fore|maiden|vor|nach)?name|nom|e?mail(address)?|"
     r"(tele)?phone(number)?|mobile|address|street|dob|born|birth(day|date)?|dateofbirth"
 )
+_FULL_NAME: Final = re.compile(r"\s*[^\W\d_]+(?:[ ,.'-]+[^\W\d_]+){1,3}\.?\s*")
+_ROWS: Final = 40
+"""So many of a value's rows show whether they are those of a few people."""
 
 
 def is_key(column: str) -> bool:
@@ -31,6 +38,29 @@ def is_key(column: str) -> bool:
 def is_personal(column: str) -> bool:
     """Return whether a header names something that identifies a person."""
     return is_key(column) or bool(_NAME.fullmatch(re.sub(r"[\W_]", "", column.lower())))
+
+
+def are_names(texts: Collection[str]) -> bool:
+    """Return whether different texts are mostly a few words with capitals, like people's names."""
+    named = sum(text.istitle() and bool(_FULL_NAME.fullmatch(text)) for text in texts)
+    return len(texts) >= GROUP and named > 0.7 * len(texts)
+
+
+def doubt_headers(excerpt: Excerpt) -> list[str]:
+    """Return warnings of headers that may tell of a person. Every sample shows them."""
+    names = excerpt.table.columns
+    measured = [name for name, form in zip(names, excerpt.forms, strict=False) if form.kind == "number"]
+    if len(measured) >= len(names) - 2 and are_names(measured):
+        return ["the sample shows the headers, which look like names: rename any column that names a person"]
+    for name, cells in zip(names, excerpt.columns, strict=False):
+        stem, mark, _ = name.rpartition("_")
+        is_one_of_many = mark and sum(other.startswith(stem + mark) for other in names) > 2
+        ones = cells.count("1") + cells.count("True")
+        if is_one_of_many and 0 < ones < GROUP * excerpt.share and len(set(cells)) == 2:
+            return [
+                f"the sample shows the header {name!r:.40}, which fits fewer than {GROUP} records: drop it"
+            ]
+    return []
 
 
 class People:
@@ -78,6 +108,34 @@ class People:
 
     def shared(self, column: int) -> dict[str, int]:
         """Return the values that at least `GROUP` people share, with their numbers."""
-        if column == self.column or is_personal(self._excerpt.table.columns[column]):
+        counts = Counter(self.cells(column))
+        common = {cell: number for cell, number in counts.items() if number >= GROUP}
+        has_names = 2 * len(common) < len(counts) and are_names(counts)
+        if column == self.column or has_names or is_personal(self._excerpt.table.columns[column]):
             return {}
-        return {cell: number for cell, number in Counter(self.cells(column)).items() if number >= GROUP}
+        if self.column is None:
+            for cell in self._held_by_few(column, common):
+                del common[cell]
+        return common
+
+    def _held_by_few(self, column: int, common: dict[str, int]) -> set[str]:
+        """Return the values whose rows are much alike in another column, as one person's rows are in age."""
+        cells = self._excerpt.columns[column]
+        rows: dict[str, list[int]] = {cell: [] for cell, number in common.items() if 4 * number < len(cells)}
+        order = random.Random(0).sample(range(len(cells)), len(cells))
+        for row in order:
+            if cells[row] in rows and len(rows[cells[row]]) < _ROWS:
+                rows[cells[row]].append(row)
+        found = set()
+        for others in self._excerpt.columns[:COLUMNS_MAX] if rows else ():
+            if len(set(cells)) == len(set(others)) == len(set(zip(cells, others, strict=True))):
+                continue  # The column itself, or its translation.
+            usual = [len({others[row] for row in order[:size]}) for size in range(_ROWS + 1)]
+            counts = Counter(others)
+            for cell, some in rows.items():
+                seen = {others[row] for row in some}
+                are_alike = usual[len(some)] >= max(6, 3 * len(seen))
+                is_pair = len(seen) == 1 and counts[min(seen)] < 2 * common[cell]
+                if (are_alike or is_pair) and not all(map(is_missing, seen)):
+                    found.add(cell)
+        return found

@@ -31,7 +31,7 @@ def _describe(name: str, invented: Invented) -> Iterator[str]:
     for row in rows:
         yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
     if any(invented.taken):
-        yield f"from the data, each shared by at least {GROUP} people:"
+        yield f"from the data, each shared by at least {GROUP} records:"
     for column, values in zip(table.columns, invented.taken, strict=False):
         if values:
             yield f"  {column}: {' | '.join(values)}"

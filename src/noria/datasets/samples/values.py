@@ -44,7 +44,13 @@ class ColumnInventor:
         blanks = {cell: number for cell, number in counts.items() if is_missing(cell)}
         self._known = shared | blanks or ({} if cells else {"": 1})
         self._musts = [*blanks, *(shared if len(shared) <= CATEGORIES_MAX else ())]
-        rare = [cell for cell in cells if cell not in self._known]
+        # A frequent value that is not shared belongs to one person with many rows.
+        rare = [
+            cell
+            for cell, number in counts.items()
+            if cell not in self._known
+            for _ in range(number if number < GROUP else 1)
+        ]
         # An invented number among a few codes, such as 0 and 1, would mean nothing.
         has_codes = form.kind == "number" and len(counts) <= GROUP
         self._rare_count = len(rare) if 20 * len(rare) > len(cells) and not has_codes else 0
@@ -54,7 +60,7 @@ class ColumnInventor:
         if form.kind in ("number", "date") and None in values and all(map(form.fits, shared.keys() - blanks)):
             self._musts.append(STRAY)
         # A shared value can be a code, such as -999, that lies far from the others.
-        usual = map(form.parse, rare) if len(rare) > 2 * GROUP else values
+        usual = map(form.parse, rare if len(rare) > 2 * GROUP else [*rare, *Counter(shared).elements()])
         draw = self._drawer([value for value in usual if value is not None], rare)
         self.offers = list(dict.fromkeys(draw() for _ in range(4 * rows))) if self._rare_count else []
 
@@ -72,14 +78,17 @@ class ColumnInventor:
             )
             first, last = _bounds(days) or (11_000, 18_000)
             margin = " " * all(cell.startswith(" ") for cell in rare)
-            return lambda: margin + form.write(_EPOCH + timedelta(days=self._chance.uniform(first, last)))
+            places = 0 if all(day.is_integer() for day in days) else 9
+            return lambda: (
+                margin + form.write(_EPOCH + timedelta(round(self._chance.uniform(first, last), places)))
+            )
         alphabets = _alphabets(rare)
         return lambda: "".join(map(self._chance.choice, alphabets))
 
     def choose(self, counts: dict[str, int], *, is_key: bool) -> list[str]:
         """Return the column. `counts` says how often the data has each of the `offers`."""
         free = [offer for offer in self.offers if not 0 < counts[offer] < GROUP]
-        if is_key or 10 * sum(counts[offer] == 1 for offer in self.offers) > 9 * len(self.offers):
+        if is_key or 5 * sum(counts[offer] == 1 for offer in self.offers) > 4 * len(self.offers):
             free = self._unused([offer for offer in self.offers if not counts[offer]])
         elif len(free) < min(len(self.offers), FREE_MIN) and self._form.kind != "text":
             # The range is so full, as of ages, that any value is somebody's. So none tells of a person.
