@@ -90,6 +90,20 @@ def test_a_reason_names_the_place_the_value_the_column_and_the_records(patients)
     ]
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        'df.groupby("hiv").pressure.mean().round(1)',
+        'df[df.age > 1].groupby("hiv").pressure.mean().round()',
+        'df[df.hiv == 1][["sex"]].to_dict("records")',
+    ],
+)
+def test_a_rare_flag_is_held_and_its_column_is_named(tmp_path, body):
+    rows = [f"{int(n < 3)},{'FM'[n % 2]},{20 + n % 5},{120 + n % 7}" for n in range(200)]
+    (tmp_path / "tests.csv").write_text("\n".join(["hiv,sex,age,pressure", *rows]))
+    assert any("the column 'hiv'" in reason for reason in judge(body, tmp_path / "tests.csv"))
+
+
 def test_unreadable_data_holds_every_result(tmp_path):
     (tmp_path / "scan.pdf").write_bytes(b"%PDF-1.7" + bytes(100))
     [reason] = find_risks(b"100", tmp_path, 10, arguments={}, script=b"")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from noria.datasets.disclosure import counts, subsets, values
+from noria.datasets.disclosure import counts, individuals, subsets, values
 from noria.datasets.disclosure.contents import quote, read_contents
 from noria.datasets.disclosure.evidence import Evidence
 from noria.datasets.disclosure.question import read_question
@@ -26,6 +26,10 @@ _RULES: Final = (
     counts.find_small_counts,
     counts.find_small_rests,
     counts.find_small_shares,
+    individuals.find_rows,
+    individuals.find_long_series,
+    individuals.find_taken_records,
+    individuals.find_extreme_quantiles,
 )
 
 

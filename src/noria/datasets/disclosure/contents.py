@@ -13,6 +13,8 @@ from noria.datasets.disclosure.roles import roles_of_name
 
 DEPTH_MAX: Final = 24
 ROW_LABELS_MAX: Final = 4
+SPAN: Final = "quartile or extreme"
+"""The name of both ends of a text such as ``40-97``."""
 
 Path = tuple[str | int, ...]
 
@@ -205,7 +207,7 @@ def _read_text(contents: Contents, text: str, place: Place, *, is_label: bool) -
             contents.dates.append(Text(place, part["date"] + time * bool(time.strip("T 0:.+Z")), is_label))
         elif part["end"] and not (is_label or part["bound"]):
             # "40-97" spans the quartiles or the extremes. It counts nothing.
-            inner = replace(place, names=(*place.names, "quartile"))
+            inner = replace(place, names=(*place.names, SPAN))
             for side in ("number", "end"):
                 number = _plain_number(part) if side == "number" else part[side]
                 contents.figures.append(Figure(inner, number, float(number), False, text, part.span(side)))

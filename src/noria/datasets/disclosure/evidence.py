@@ -14,7 +14,7 @@ from typing import Final
 
 from noria.datasets.disclosure.census import Census, take_census
 from noria.datasets.disclosure.columns import WORD, Column
-from noria.datasets.disclosure.contents import Contents, Figure, Place, Text
+from noria.datasets.disclosure.contents import SPAN, Contents, Figure, Place, Text
 from noria.datasets.disclosure.groups import Group, Groups, Label
 from noria.datasets.disclosure.phrases import (
     NUMBER,
@@ -184,7 +184,7 @@ class Evidence:
                 search.numbers[""].add(wanted)
             elif not is_missing(wanted):
                 search.phrases.add(wanted)
-        search.needs_numbers = bool(search.numbers or contents.flags)
+        search.needs_numbers = bool(search.numbers or contents.flags or question.conditions)
         search.dates = {each.text[:10] for each in contents.dates}
         for figure in contents.figures:
             if 1850 <= figure.value <= 2150 and (figure.is_label or Role.PICK in self._any_roles(figure)):
@@ -205,6 +205,7 @@ class Evidence:
         return Role.PICK in (self.question.roles & ~Role.COUNT, *named)
 
     def _list_groups(self) -> Iterator[tuple[frozenset[Label], float]]:
+        yield self.filters, self.smallest_group
         for label in self.filters:
             yield frozenset([label]), self.smallest_group
         for place in self.contents.flags:
@@ -229,6 +230,15 @@ class Evidence:
     def group(self, labels: frozenset[Label]) -> Group:
         """Return the records with these labels, if they were counted, or else an empty group."""
         return self._search.groups.groups.get(labels) or Group(0)
+
+    @cached_property
+    def places(self) -> list[Place]:
+        """The places that say something. A count of 0 often replaces a small one."""
+        places = [figure.place for figure in self.statements if figure.text != "0"] + self.contents.flags
+        texts = [each.text for each in self.contents.texts if each.text not in self.question.names]
+        keys = {key for text in texts for _, _, key in self.matches(text)}
+        has_cells = bool(keys - self.question.phrases - self.column_keys.keys())
+        return [*places, Place()] if has_cells or self.contents.dates else places
 
     @cached_property
     def _holders(self) -> dict[str, list[Column]]:
@@ -309,6 +319,8 @@ class Evidence:
         if Role.QUANTILE not in self.question.roles:
             # Q87 and P25 are diagnoses too.
             names = [name for name in names if not _CODE.fullmatch(name)]
+        if Role.PICK in self.question.roles and Role.QUANTILE not in self.question.roles:
+            names = ["range" if name == SPAN else name for name in names]
         return next(
             filter(None, (roles_of_name(name, is_whole=is_whole) for name in reversed(names))), UNKNOWN
         )

@@ -7,12 +7,14 @@ import re
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from noria.datasets.disclosure.columns import Cut
 from noria.datasets.disclosure.phrases import key_of, phrase_keys, text_key
 from noria.datasets.disclosure.roles import UNKNOWN, Role, roles_of_operations
+from noria.datasets.disclosure.tracing import Tracer
 
 CUTS_MAX: Final = 8
 
@@ -35,6 +37,13 @@ _NUMBERING: Final = frozenset(
         "FloorDiv",
     ]
 )
+_QUANTILE_SCALES: Final = {
+    "quantile": 1,
+    "nanquantile": 1,
+    "describe": 1,
+    "percentile": 100,
+    "nanpercentile": 100,
+}
 _QUERY: Final = re.compile(r"(\w+)\s*(==|[<>]=?)\s*(?:(-?\d+(?:\.\d+)?)|@(\w+)|'([^']*)'|\"([^\"]*)\")")
 _SIGNS: Final = {ast.Eq: "==", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
 _MIRROR: Final = str.maketrans("<>", "><")
@@ -72,6 +81,14 @@ class Question:
         The labels under which the script returns a constant or an argument, each with that value's key.
     groupers
         The names of the columns by which the script groups.
+    plain_groupers
+        Those of them whose cells are the groups' labels as they are.
+    takes
+        The lines that take records by position, as ``head(3)`` does, each with their number.
+    listings
+        The lines that return a value for each of some records.
+    quantiles
+        The levels of the quantiles of records, from 0 to 1, each after its column's name or an empty text.
     cuts
         The slices that the script takes of a column, as in ``table.code.str[:3]``.
     """
@@ -83,6 +100,10 @@ class Question:
     conditions: list[Condition] = field(default_factory=list)
     selections: list[Selection] = field(default_factory=list)
     groupers: set[str] = field(default_factory=set)
+    plain_groupers: set[str] = field(default_factory=set)
+    takes: list[tuple[int, int]] = field(default_factory=list)
+    listings: list[int] = field(default_factory=list)
+    quantiles: list[tuple[str, float]] = field(default_factory=list)
     cuts: dict[str, set[Cut]] = field(default_factory=dict)
     roles: Role = UNKNOWN
 
@@ -113,13 +134,14 @@ def read_question(script: bytes, arguments: Mapping[str, Any]) -> Question:
         return question
     known = _find_constants(nodes) | dict(arguments)
     comments = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    digits = {node.args[-1] for node in nodes if isinstance(node, ast.Call) and _rounds(node)}
     negated = {node.operand for node in nodes if isinstance(node, ast.UnaryOp)}
     for node in nodes:
         question.names.add(type(node).__name__)
         match node:
             case ast.Name(id=name) | ast.Attribute(attr=name) | ast.keyword(arg=str(name)):
                 question.names.add(name)
-            case ast.Constant() if node not in comments:
+            case ast.Constant() if node not in comments and node not in digits:
                 _note_constant(question, node.value)
             case ast.Dict():
                 _note_echoes(question, node, known)
@@ -133,13 +155,89 @@ def read_question(script: bytes, arguments: Mapping[str, Any]) -> Question:
                 _note_query(question, query, known)
             case ast.Call(func=ast.Attribute(attr="groupby" | "crosstab" | "pivot_table")):
                 question.groupers.update(*map(_columns, [*node.args, *node.keywords]))
+                question.plain_groupers |= _plain_groupers(node, known)
             case ast.Call(func=ast.Attribute(attr="value_counts", value=table)):
                 question.groupers |= _columns(table)
             case ast.Call(func=ast.Attribute(attr=method, value=table)) if node not in negated:
                 if column := _subject(table):
                     _note_method(question, column, method, [_value(each, known) for each in node.args])
     question.roles = roles_of_operations(question.names)
+    _note_records(question, nodes, known)
     return question
+
+
+def _rounds(call: ast.Call) -> bool:
+    match call:
+        case ast.Call(func=ast.Name(id="round") | ast.Attribute(attr="round"), args=[*_, ast.Constant()]):
+            return True
+    return False
+
+
+def _plain_groupers(call: ast.Call, known: Mapping[str, Any]) -> set[str]:
+    keys = [*call.args, *(each.value for each in call.keywords if each.arg in ("by", "index", "columns"))]
+    parts = [part for key in keys for part in (key.elts if isinstance(key, ast.List) else [key])]
+    names = [_column(part) or _value(part, known) for part in parts]
+    return {name for name in names if isinstance(name, str)}
+
+
+def _note_records(question: Question, nodes: list[ast.AST], known: Mapping[str, Any]) -> None:
+    tracer = Tracer()
+    with suppress(RecursionError):
+        tracer.visit(nodes[0])
+    question.listings = [node.lineno for node in tracer.returned if node in tracer.records]
+    printed = {
+        part
+        for node in nodes
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "print"
+        for part in ast.walk(node)
+    }
+    for node in nodes:
+        if not isinstance(node, ast.Call | ast.Subscript) or node in printed:
+            continue
+        if node in tracer.records and isinstance(size := _count_taken(node, known), int):
+            question.takes.append((node.lineno, abs(size)))
+        if isinstance(node, ast.Call):
+            _note_quantiles(question, node, tracer.records, known)
+
+
+def _count_taken(node: ast.expr, known: Mapping[str, Any]) -> Any:
+    """Return how many records an expression takes by position, if it does."""
+    match node:
+        case ast.Call(func=ast.Attribute(attr="head" | "tail" | "nlargest" | "nsmallest" | "sample" as name)):
+            sizes = [*node.args, *(each.value for each in node.keywords if each.arg in ("n", "frac"))]
+            if sizes:
+                return _value(sizes[0], known)
+            return 1 if name == "sample" else 5
+        case ast.Subscript(
+            slice=ast.Call(func=ast.Attribute(attr="idxmax" | "idxmin" | "argmax" | "argmin"))
+        ):
+            return 1
+        case ast.Subscript(value=ast.Attribute(attr="iloc" | "iat"), slice=rows):
+            first = rows.elts[0] if isinstance(rows, ast.Tuple) and rows.elts else rows
+            if not isinstance(first, ast.Slice):
+                return 1 if isinstance(_value(first, known), int) else None
+            start = _value(first.lower, known) if first.lower else 0
+            stop = _value(first.upper, known) if first.upper else 0
+            if isinstance(start, int) and isinstance(stop, int) and start < stop:
+                return stop - start
+    return None
+
+
+def _note_quantiles(
+    question: Question, call: ast.Call, records: set[ast.AST], known: Mapping[str, Any]
+) -> None:
+    if not isinstance(call.func, ast.Attribute) or call.func.attr not in _QUANTILE_SCALES:
+        return
+    parts = [*call.args, *(each.value for each in call.keywords if each.arg in ("q", "percentiles"))]
+    if call.func in records:
+        parts.insert(0, call.func.value)
+    if len(parts) < 2 or parts[0] not in records:
+        return
+    levels = _value(parts[1], known)
+    scale = _QUANTILE_SCALES[call.func.attr]
+    for level in levels if isinstance(levels, list | tuple) else [levels]:
+        if isinstance(level, int | float) and 0 <= level <= scale:
+            question.quantiles.append((_column(parts[0]) or "", level / scale))
 
 
 def _find_constants(nodes: list[ast.AST]) -> dict[str, Any]:

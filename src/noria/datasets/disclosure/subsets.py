@@ -11,6 +11,7 @@ from typing import Final
 from noria.datasets.disclosure.columns import Column
 from noria.datasets.disclosure.contents import Place, quote
 from noria.datasets.disclosure.evidence import Evidence, Risk
+from noria.datasets.disclosure.groups import Label
 from noria.datasets.disclosure.phrases import NUMBER, key_of, text_key
 from noria.datasets.disclosure.values import records
 
@@ -21,30 +22,30 @@ _OPEN_BAND: Final = re.compile(rf"([<>]=?) ?{_N}|{_N}\+")
 Range = tuple[float, float]
 
 
-def _list_places(evidence: Evidence) -> list[Place]:
-    """Return the places that say something. A count of 0 often replaces a small one."""
-    return [figure.place for figure in evidence.statements if figure.text != "0"] + evidence.contents.flags
-
-
 def find_small_groups(evidence: Evidence) -> Iterator[Risk]:
     """Yield the figures whose labels, with the values that the question selects, only a few records have."""
-    places = _list_places(evidence)
+    places = evidence.places
     selections = [(Place(), frozenset([label])) for label in sorted(evidence.filters) if places]
     for place in places:
         selections += [(place, evidence.labels(place)), (place, evidence.labels(place) | evidence.filters)]
     for place, labels in selections:
         group = evidence.group(labels)
         if evidence.is_small(len(group.people)):
-            values = " and ".join(
-                sorted({quote(key.lstrip("\0").removesuffix(".0")) for _, key in group.found})
-            )
+            values = " and ".join(sorted({_describe(evidence, label) for label in group.found}))
             yield Risk(place, f"it may describe the {records(len(group.people))} with {values}")
+
+
+def _describe(evidence: Evidence, label: Label) -> str:
+    name, key = label
+    column = evidence.census.columns.get(name) or evidence.commonest(key)
+    value = quote(key.lstrip("\0").removesuffix(".0"))
+    return f"{value} in the column {quote(column.name)}" if column else value
 
 
 def find_small_selections(evidence: Evidence) -> Iterator[Risk]:
     """Yield the lists of values that select only a few records, and the script's new names for those."""
     places = {text.text: text.place for text in evidence.contents.texts}
-    says_anything = bool(_list_places(evidence))
+    says_anything = bool(evidence.places)
     for each in evidence.question.selections:
         column = evidence.census.columns.get(each.column)
         if column is None or not (says_anything if each.label is None else each.label in places):
@@ -58,7 +59,7 @@ def find_small_selections(evidence: Evidence) -> Iterator[Risk]:
 
 def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
     """Yield the thresholds and bands at the end of a column that hold only a few records."""
-    places = _list_places(evidence)
+    places = evidence.places
     for each in evidence.question.conditions if places else ():
         column = evidence.census.columns.get(each.column)
         if column and each.sign != "==" and not isinstance(each.value, str):
@@ -78,7 +79,8 @@ def find_small_ranges(evidence: Evidence) -> Iterator[Risk]:
                 continue
             counts = [_count_within(each, *bands[label]) for each in columns]
             if counts and all(map(evidence.is_small, counts)):
-                yield Risk(place, f"the band {quote(label)} may hold only {records(max(counts))}")
+                band = f"the band {quote(label)} of the column {quote(columns[0].name)}"
+                yield Risk(place, f"{band} may hold only {records(max(counts))}")
 
 
 def _count_within(column: Column, low: float, high: float) -> int:

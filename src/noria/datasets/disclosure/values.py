@@ -76,9 +76,15 @@ def _are_periods(texts: list[Text]) -> bool:
 def find_rare_labels(evidence: Evidence) -> Iterator[Risk]:
     """Yield the numbers that name a rare group, such as a postcode, or a band that ends at an extreme."""
     for figure in evidence.contents.figures:
-        if not figure.is_label or figure.key in evidence.own_numbers or evidence.is_in_cell(figure):
+        if not figure.is_label or evidence.is_in_cell(figure):
             continue
         is_category = figure.source in ("", figure.text) or "[T." in figure.source or "'" in figure.source
+        for name in sorted(evidence.question.plain_groupers) if is_category else ():
+            column = evidence.census.columns.get(name)
+            if column and evidence.is_small(column.count(figure.key)):
+                yield Risk(figure.place, _rare_in(figure.text, column, figure.key))
+        if figure.key in evidence.own_numbers:
+            continue
         if is_category or len(figure.text) > 2:
             for key in (figure.key, figure.text):
                 column = evidence.commonest(key)
@@ -116,8 +122,10 @@ def _judge_number(evidence: Evidence, figure: Figure) -> str | None:
     is_mean = (
         Role.MEAN in roles and Role.QUANTILE not in roles and evidence.is_exact(figure) and not may_count
     )
-    if is_alone and (roles == Role.PICK or is_mean) and any(each.count(figure.key) for each in columns):
-        return f"{figure.text} is the value of only {records(len(group.people))} in its group"
+    holder = next((each for each in columns if each.count(figure.key)), None)
+    if is_alone and (roles == Role.PICK or is_mean) and holder:
+        count = records(len(group.people))
+        return f"{figure.text} is in the column {quote(holder.name)} for only {count} of its group"
     is_sorted = not evidence.named_roles(figure) and not names.isdisjoint(("sorted", "sort", "sort_values"))
     is_central = bool(roles & (Role.MEAN | Role.QUANTILE)) and not may_count
     if (not roles or Role.PICK in roles or is_sorted or is_central) and (
