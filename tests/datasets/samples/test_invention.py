@@ -98,8 +98,8 @@ def test_codes_and_missing_values_are_kept(invent):
         dose = "NA" if number % 100 else "3.14"
         level = "<0.5" if number == 7 else f"{chance.random():.3f}"
         rows.append([chance.choice("0000000011"), int(number < 8), weight, dose, level])
-    sample = invented_columns(invent, [["ill", "died", "weight", "dose", "level"], *rows])
-    assert set(sample["ill"]) == {"0", "1"}
+    sample = invented_columns(invent, [["student", "died", "weight", "dose", "level"], *rows])
+    assert set(sample["student"]) == {"0", "1"}
     assert set(sample["died"]) == {"0"}
     assert {float(cell) > 40 or cell for cell in sample["weight"]} == {True, "-999"}
     assert {"NA"} < set(sample["dose"]) - {"3.14"}

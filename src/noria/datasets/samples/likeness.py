@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from types import NoneType
 from typing import Final
@@ -12,7 +13,7 @@ from noria.datasets.errors import BadSample
 from noria.datasets.samples.chance import at_least
 from noria.datasets.samples.copies import pair_columns
 from noria.datasets.samples.excerpt import Excerpt, header_of, spread
-from noria.datasets.samples.people import GROUP
+from noria.datasets.samples.people import People
 from noria.datasets.tables.delimited import ASCII, LEGACY
 from noria.datasets.tables.forms import CELLS_MAX, Form, NumberForm, is_missing
 from noria.datasets.tables.reading import TEXT
@@ -81,13 +82,14 @@ def compare_columns(data: Excerpt, sample: Excerpt, path: Path) -> Iterator[str]
             yield f"{path} has no records, so a script cannot be tried on it"
         return
     _refuse_remarks(data, sample, path)
+    people = People(data)
     for ours, theirs in pair_columns(sample.table, data.table):
         name = sample.table.columns[ours]
         column = _Pair(data.columns[theirs], data.forms[theirs], sample.columns[ours], sample.forms[ours])
         fault = (
             column.other_form() or column.other_blank() or _other_type(data.table, theirs, sample.table, ours)
         )
-        if fault := fault or column.other_codes():
+        if fault := fault or column.other_codes(partial(people.shared, theirs)):
             raise BadSample(f"the column {name!r:.40} of {path} {fault}, {WRONG}: {REMEDY}")
         if lack := column.lack():
             yield f"the column {name!r:.40} of {path} {lack}, {RISK}"
@@ -166,16 +168,11 @@ class _Pair:
             return f"has {min(ours - theirs)!r} for a missing value and the data's has {min(theirs)!r}"
         return ""
 
-    def other_codes(self) -> str:
+    def other_codes(self, shared: Callable[[], dict[str, int]]) -> str:
         """Say that the sample spells the data's few categories differently."""
-        codes = {cell for cell in self._real_values if self._real[cell] >= GROUP}
-        if (
-            not codes
-            or len(self._real_values) > CODES_MAX
-            or not self._fake_values
-            or self._form.kind == "date"
-        ):
+        if len(self._real_values) > CODES_MAX or not self._fake_values or self._form.kind == "date":
             return ""
+        codes = shared().keys() & self._real_values
         strange = [cell for cell in self._fake_values if cell not in self._real]
         folded = {code.strip().casefold() for code in codes}
         if self._form.kind == "text" and any(cell.strip().casefold() in folded for cell in strange):

@@ -26,6 +26,7 @@ _NAME: Final = re.compile(
     r"(tele)?phone(number)?|mobile|address|street|dob|born|birth(day|date)?|dateofbirth"
 )
 _FULL_NAME: Final = re.compile(r"\s*[^\W\d_]+(?:[ ,.'-]+[^\W\d_]+){1,3}\.?\s*")
+_FLAGS: Final = frozenset(("0", "1", "y", "n", "yes", "no", "true", "false", "ja", "nein"))
 _ROWS: Final = 40
 """So many of a value's rows show whether they are those of a few people."""
 
@@ -38,6 +39,11 @@ def is_key(column: str) -> bool:
 def is_personal(column: str) -> bool:
     """Return whether a header names something that identifies a person."""
     return is_key(column) or bool(_NAME.fullmatch(re.sub(r"[\W_]", "", column.lower())))
+
+
+def _is_flag(cells: Collection[str]) -> bool:
+    """Return whether a column says only yes or no, as one called ``student`` or ``email`` may."""
+    return all(is_missing(cell) or cell.strip().lower() in _FLAGS for cell in set(cells))
 
 
 def are_names(texts: Collection[str]) -> bool:
@@ -77,7 +83,7 @@ class People:
         columns = self._excerpt.columns[: len(names)]
         sizes = [len(set(cells)) for cells in columns]
         for index in sorted(range(len(names)), key=lambda each: not is_key(names[each])):
-            if not 1 < sizes[index] <= 0.7 * len(columns[index]):
+            if not 1 < sizes[index] <= 0.7 * len(columns[index]) or _is_flag(columns[index]):
                 continue
             if is_key(names[index]) or (sizes[index] >= GROUP and self._decides_others(index, sizes)):
                 return index
@@ -111,7 +117,8 @@ class People:
         counts = Counter(self.cells(column))
         common = {cell: number for cell, number in counts.items() if number >= GROUP}
         has_names = 2 * len(common) < len(counts) and are_names(counts)
-        if column == self.column or has_names or is_personal(self._excerpt.table.columns[column]):
+        is_named = is_personal(self._excerpt.table.columns[column]) and not _is_flag(counts)
+        if column == self.column or has_names or is_named:
             return {}
         if self.column is None:
             for cell in self._held_by_few(column, common):
