@@ -1205,6 +1205,8 @@ class Cells:
         """The number of columns."""
     def column(self, column: int) -> list[str]:
         """Return a column. One beyond the width is empty."""
+    def unusual(self, column: int, low: float, high: float, wanted: Sequence[float]) -> list[tuple[int, str]]:
+        """Return a column's cells with their rows, except numbers from `low` to `high` that are not `wanted`."""
     def row(self, row: int) -> tuple[str, ...]:
         """Return a row, or raise `IndexError`."""
 

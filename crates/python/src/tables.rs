@@ -38,6 +38,11 @@ impl Cells {
         PyList::new(py, (0..self.0.height()).map(|row| self.0.cell(row, column)))
     }
 
+    fn unusual(&self, column: usize, low: f64, high: f64, wanted: Vec<f64>) -> Vec<(usize, &str)> {
+        let rows = self.0.unusual_rows(column, low, high, &wanted);
+        rows.into_iter().map(|row| (row, self.0.cell(row, column))).collect()
+    }
+
     fn row<'py>(&self, py: Python<'py>, row: usize) -> PyResult<Bound<'py, PyTuple>> {
         if row >= self.0.height() {
             return Err(PyIndexError::new_err("there is no such row"));

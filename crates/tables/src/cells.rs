@@ -97,6 +97,12 @@ impl Cells {
         self.position(row, column).map_or("", |at| &self.text[self.edges[at]..self.edges[at + 1]])
     }
 
+    /// The rows whose cell is no number from `low` to `high`, or is one of the `wanted` numbers.
+    pub fn unusual_rows(&self, column: usize, low: f64, high: f64, wanted: &[f64]) -> Vec<usize> {
+        let is_usual = |number: f64| (low..=high).contains(&number) && !wanted.contains(&number);
+        (0..self.height()).filter(|&row| !self.cell(row, column).parse().is_ok_and(is_usual)).collect()
+    }
+
     /// A hash of each cell in a column, without regard to capitals and outer blanks.
     pub(crate) fn hashes(&self, column: usize) -> impl Iterator<Item = u64> {
         let hashes = self.hashes.get_or_init(|| {

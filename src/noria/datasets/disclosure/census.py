@@ -57,10 +57,10 @@ def _count_table(census: Census, table: Table, search: Search) -> None:
             width = new.stop
         if row == start:
             person = _find_person(census, table, cells)
-        size = sum(len(block[0]) for block in batch)
+        size = sum(block.cells.height for block in batch)
         people = range(row, row + size) if person is None else cells(person)
         for scanner in _active(scanners, search):
-            scanner.read(cells(scanner.source), people)
+            scanner.read(*(scanner.sift(batch, people) or (cells(scanner.source), people)))
         search.groups.count(cells, people)
         row += size
     census.rows.append(row - start)
@@ -105,7 +105,7 @@ def _batches(blocks: Iterator[Block], scanners: list[Scanner], search: Search) -
     cells = 0
     for block in blocks:
         batch.append(block)
-        cells += len(block) * len(block[0])
+        cells += len(block) * block.cells.height
         columns = len(list(_active(scanners, search)) if scanners else block)
         if cells >= 400 * columns + 20 * len(search.groups.open) or len(batch) == BATCH_BLOCKS_MAX:
             yield batch
@@ -117,7 +117,7 @@ def _batches(blocks: Iterator[Block], scanners: list[Scanner], search: Search) -
 
 def _join(batch: list[Block], source: Source) -> list[str]:
     index, cut = source
-    parts = [block[index] if index < len(block) else [""] * len(block[0]) for block in batch]
+    parts = [block[index] for block in batch]
     cells = parts[0] if len(parts) == 1 else list(chain.from_iterable(parts))
     return list(map(itemgetter(slice(*cut)), cells)) if cut else cells
 

@@ -20,9 +20,12 @@ from noria.datasets.disclosure.columns import WORD, Column, Cut, People, Source,
 from noria.datasets.disclosure.groups import Groups, find_rows
 from noria.datasets.disclosure.phrases import Strays, number_key, text_key, value_of
 from noria.datasets.tables.forms import Form, NumberForm, form_of, is_missing
+from noria.datasets.tables.table import Block
 
 FEW_PHRASES: Final = 24
 """Up to so many, a search for each in the joined cells is faster than a look-up of each cell."""
+SIFTED_NUMBERS_MAX: Final = 200
+"""Sifting compares each cell with each number."""
 DULL_CELLS_MAX: Final = 2000
 """A larger set leaves the processor's cache, and is slower than reading the cells again."""
 DAYS_MAX: Final = 50_000
@@ -89,6 +92,27 @@ class Scanner:
         self._common: set[str | float] = set()
         """The phrases and numbers that enough people have."""
         self._dull_days: set[str] = set()
+
+    def sift(self, batch: list[Block], people: People) -> tuple[list[str], People] | None:
+        """Return the few rows that matter in a varied column of plain numbers; None for any other column."""
+        index, cut = self.source
+        is_plain = isinstance(self._form, NumberForm) and _is_plain(self._form) and not cut
+        if not (is_plain and self._room < 0 and self.column.is_used and self._search.needs_numbers):
+            return None
+        if sum(map(len, self._numbers)) > SIFTED_NUMBERS_MAX:
+            return None
+        wanted = [number for numbers in self._numbers for number in numbers - self._common]
+        cells = []
+        chosen = []
+        start = 0
+        for block in batch:
+            for row, cell in block.cells.unusual(
+                index, self.column.lowest.bound, self.column.highest.bound, wanted
+            ):
+                cells.append(cell)
+                chosen.append(people[start + row])
+            start += block.cells.height
+        return cells, chosen
 
     def read(self, cells: list[str], people: People) -> None:
         """Count some rows."""
