@@ -105,6 +105,16 @@ def test_real_names_in_another_order_are_refused(check):
         check(to_csv(data), to_csv(sample))
 
 
+@pytest.mark.slow
+def test_a_very_wide_table_tells_copies_from_chance(check):
+    chance = random.Random(1)
+    header = [f"gene{number}" for number in range(1_500)]
+    rows = [[chance.randrange(4) for _ in header] for _ in range(40)]
+    assert check(to_csv([header, *rows[:30]]), to_csv([header, *rows[30:]]))[1] == []
+    with pytest.raises(BadSample, match=COPY):
+        check(to_csv([header, *rows[:30]]), to_csv([header, *rows[29:]]))
+
+
 def test_one_real_id_gets_a_warning(check):
     data = table(patients, 1, 300)
     sample = table(patients, 2, 30)

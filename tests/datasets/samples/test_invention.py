@@ -81,6 +81,12 @@ def test_a_person_with_many_rows_is_found_without_a_telling_header(invent, colum
     assert "I10" in sample.get("code", ["I10"])
 
 
+def test_names_stay_secret_if_everybody_has_many_rows(invent):
+    names = [row[2] for row in ROWS[:20]]
+    data = [["who", "level"], *([name, f"{number / 7:.2f}"] for number, name in enumerate(names * 15))]
+    assert not set(names) & set(invented_columns(invent, data)["who"])
+
+
 def test_headers_that_may_tell_of_a_person_get_a_warning(invent):
     names = [row[2] for row in ROWS[:30]]
     genes = [["gene", *names], *([f"G{row}", *(row * 31 + each for each in range(30))] for row in range(40))]

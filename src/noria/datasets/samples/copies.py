@@ -24,6 +24,8 @@ LIMIT: Final = 0.002
 """Matches with a smaller chance are copies."""
 PAIR_LIMIT: Final = 0.01
 NEAR_LIMIT: Final = 1e-7
+COLUMNS_MAX: Final = 200
+"""Over many more columns, the chance of any agreement is too small for a float."""
 MOST: Final = 0.7
 BANDS: Final = 16
 """To find changed numbers and dates, a column is cut into bands with equally many records."""
@@ -47,7 +49,9 @@ class Comparison:
     def __init__(self, sample: Excerpt, pairs: list[tuple[int, int]], head: Columns, size: int) -> None:
         self._sample = sample
         # Two tables that number their rows agree there without a copy.
-        self._pairs = [pair for pair in pairs if not _counts_rows(sample.columns[pair[0]])] or pairs
+        pairs = [pair for pair in pairs if not _counts_rows(sample.columns[pair[0]])] or pairs
+        personal = [pair for pair in pairs[COLUMNS_MAX:] if is_personal(sample.table.columns[pair[0]])]
+        self._pairs = pairs[:COLUMNS_MAX] + personal[:COLUMNS_MAX]
         self._cells: Columns = []
         for ours, theirs in self._pairs:
             self._cells.append(plain(_respell(sample.columns[ours], sample.forms[ours], head[theirs])))

@@ -58,11 +58,11 @@ def doubt_headers(excerpt: Excerpt) -> list[str]:
     measured = [name for name, form in zip(names, excerpt.forms, strict=False) if form.kind == "number"]
     if len(measured) >= len(names) - 2 and are_names(measured):
         return ["the sample shows the headers, which look like names: rename any column that names a person"]
-    for name, cells in zip(names, excerpt.columns, strict=False):
-        stem, mark, _ = name.rpartition("_")
-        is_one_of_many = mark and sum(other.startswith(stem + mark) for other in names) > 2
+    stems = [name.rpartition("_")[0] for name in names]
+    counts = Counter(filter(None, stems))
+    for name, stem, cells in zip(names, stems, excerpt.columns, strict=False):
         ones = cells.count("1") + cells.count("True")
-        if is_one_of_many and 0 < ones < GROUP * excerpt.share and len(set(cells)) == 2:
+        if counts[stem] > 2 and 0 < ones < GROUP * excerpt.share and len(set(cells)) == 2:
             return [
                 f"the sample shows the header {name!r:.40}, which fits fewer than {GROUP} records: drop it"
             ]
@@ -116,9 +116,8 @@ class People:
         """Return the values that at least `GROUP` people share, with their numbers."""
         counts = Counter(self.cells(column))
         common = {cell: number for cell, number in counts.items() if number >= GROUP}
-        has_names = 2 * len(common) < len(counts) and are_names(counts)
         is_named = is_personal(self._excerpt.table.columns[column]) and not _is_flag(counts)
-        if column == self.column or has_names or is_named:
+        if column == self.column or are_names(counts) or is_named:
             return {}
         if self.column is None:
             for cell in self._held_by_few(column, common):
