@@ -40,7 +40,8 @@ def compare_layouts(real: Table, real_path: Path, fake: Table, fake_path: Path) 
             f"{real_path} is in {pair[0]} and {fake_path} in {pair[1]}, {RISK}: save the sample "
             f"in the data's encoding{hint}"
         )
-    theirs, ours = real.layout.separator, fake.layout.separator
+    theirs = real.layout.separator
+    ours = fake.layout.separator
     if ours != theirs and ours and theirs:
         raise BadSample(f"{real_path} has {theirs!r} between cells and {fake_path} {ours!r}, {RISK}: use one")
     notes = _compare_headers(real, real_path, fake, fake_path)
@@ -130,7 +131,8 @@ class _Pair:
 
     def other_form(self) -> str:
         """Say how the sample writes values as the data never does, or the reverse."""
-        real, fake = self._real_values, self._fake_values
+        real = self._real_values
+        fake = self._fake_values
         differs = f"has {self._own.describe()} and the data's has {self._form.describe()}"
         if not real:
             return ""
