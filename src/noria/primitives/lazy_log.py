@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 
@@ -16,5 +17,8 @@ class LazyLogger:
         if self._logger is None:
             import structlog
 
+            if not structlog.is_configured():
+                # By default it would write among a script's results, on standard output.
+                return getattr(structlog.wrap_logger(structlog.PrintLogger(sys.stderr)), method)
             self._logger = structlog.get_logger(self._name)
         return getattr(self._logger, method)
