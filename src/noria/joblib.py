@@ -128,7 +128,9 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
 
     def start_call(self) -> None:
         """Forget the previous call of a reused `Parallel`, whose tasks may have been different."""
-        self._sizer, self._is_aborted, self._failure = batch_sizer(), False, None
+        self._sizer = batch_sizer()
+        self._is_aborted = False
+        self._failure = None
         self._callbacks = ThreadPoolExecutor(1, "noria-joblib")
 
     def stop_call(self) -> None:
@@ -200,7 +202,8 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
 
     def terminate(self) -> None:
         """End the thread for local tasks."""
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         if thread is not None:
             thread.terminate()
 

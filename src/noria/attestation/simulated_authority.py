@@ -17,7 +17,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA256
 
-_INTEGER, _BITS, _OCTETS, _OID, _ENUMERATED, _SEQUENCE = 0x02, 0x03, 0x04, 0x06, 0x0A, 0x30
+_INTEGER = 0x02
+_BITS = 0x03
+_OCTETS = 0x04
+_OID = 0x06
+_ENUMERATED = 0x0A
+_SEQUENCE = 0x30
 _ECDSA_WITH_SHA256: Final = bytes.fromhex("300a06082a8648ce3d040302")
 _SGX_EXTENSION: Final = x509.ObjectIdentifier("1.2.840.113741.1.13.1")
 _SGX_EXTENSION_DER: Final = bytes.fromhex("2a864886f84d010d01")

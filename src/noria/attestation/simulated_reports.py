@@ -84,7 +84,8 @@ class SimulatedReports:
                 answer = os.open(self._answers, os.O_WRONLY | os.O_NONBLOCK)
             except OSError:
                 continue
-            report_data, pending = _newest(requests) or pending, b""
+            report_data = _newest(requests) or pending
+            pending = b""
             try:
                 if len(report_data) == _REPORT_DATA_BYTES:
                     with suppress(OSError):  # The worker has died.

@@ -34,8 +34,12 @@ _OLDER_LEVELS: Final = 10
 """Gives the collateral a realistic size, so that simulated registrations use a realistic amount of gas."""
 
 # SGX attributes, and TDX attributes.
-_INITIALISED, _DEBUG, _MODE_64, _PROVISION_KEY = 0x01, 0x02, 0x04, 0x10
-_TD_DEBUG, _SEPT_VE_DISABLE = 1, 1 << 28
+_INITIALISED = 0x01
+_DEBUG = 0x02
+_MODE_64 = 0x04
+_PROVISION_KEY = 0x10
+_TD_DEBUG = 1
+_SEPT_VE_DISABLE = 1 << 28
 
 _PLATFORM_STATUS_FOR_RELAUNCH: Final = {
     "TDRelaunchAdvised": "UpToDate",
@@ -100,7 +104,8 @@ class SimulatedMachine:
 
     def sign_report(self, report: bytes) -> bytes:
         """Complete a header and a report to a quote, as the quoting enclave does."""
-        key, authentication = Signer("Attestation Key", self.seed), bytes(range(32))
+        key = Signer("Attestation Key", self.seed)
+        authentication = bytes(range(32))
         binding = sha256(key.public_key + authentication).digest()
         qe_report = _sgx_report(_INITIALISED | _MODE_64 | _PROVISION_KEY, bytes(32), binding)
         pck = PCK_AUTHORITY.certify(self._pck, machine_extension(self._ppid, FMSPC, _CPU_SVN, _PCE_SVN))
@@ -170,14 +175,17 @@ class SimulatedMachine:
         return self.measurement.ljust(self._measurement_bytes, b"\0")
 
     def _header(self, version: int) -> bytes:
-        p256, tee = 2, 0 if self.kind == "sgx" else 0x81
+        p256 = 2
+        tee = 0 if self.kind == "sgx" else 0x81
         return struct.pack("<HHIHH16s20x", version, p256, tee, _QE_SVN, _PCE_SVN, _QE_VENDOR)
 
     def _tdx_report(self, report_data: bytes) -> bytes:
         was_updated = self.status in _PLATFORM_STATUS_FOR_RELAUNCH
-        at_launch, current = bytes([_MODULE_SVN - was_updated, 1]), bytes([_MODULE_SVN, 1])
+        at_launch = bytes([_MODULE_SVN - was_updated, 1])
+        current = bytes([_MODULE_SVN, 1])
         attributes = _SEPT_VE_DISABLE | (_TD_DEBUG if self.debug else 0)
-        mrtd, rtmrs = self._registers[:48], self._registers[48:]
+        mrtd = self._registers[:48]
+        rtmrs = self._registers[48:]
         report = struct.pack("<16s104xQ8x48s144x192s64s", at_launch, attributes, mrtd, rtmrs, report_data)
         if was_updated:
             return self._header(5) + _typed(3, report + struct.pack("16s48x", current))

@@ -58,7 +58,8 @@ class ExecutionAccess:
     """Reads a chain's engine, and submits to its mempool. It knows no consensus and no peers."""
 
     def __init__(self, execution: ExecutionChain) -> None:
-        self._execution, self._engine = execution, execution.engine
+        self._execution = execution
+        self._engine = execution.engine
         self._tip: tuple[bytes, int] | None = None
 
     @property
@@ -137,7 +138,8 @@ class ExecutionAccess:
 
     async def witness_bytes(self, to: Address, data: bytes, limit: int) -> int:
         """Return the size of the trie nodes and the code that a call reads, up to `limit` bytes."""
-        request, read = _request(None, to, data, 0), self._engine.call_witness
+        request = _request(None, to, data, 0)
+        read = self._engine.call_witness
         try:
             nodes, codes = await self._read_head(read, request, gas_cap=GAS_CAP, max_bytes=limit)
         except InvalidRequest:

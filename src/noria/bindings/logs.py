@@ -22,7 +22,8 @@ async def pages(
 
     Each page is in the chain's order, and may be empty. Raises `ChainAccessError`.
     """
-    last, span = (await access.head()).number if last is None else last, FIRST_BLOCKS
+    last = (await access.head()).number if last is None else last
+    span = FIRST_BLOCKS
     for _ in range(QUERIES_MAX):
         if last < first:
             return
@@ -40,7 +41,8 @@ async def pages(
                 span = max((last - start + 1) // 4, 1)
             continue
         yield found
-        last, span = start - 1, min(2 * span, BLOCKS_MAX)
+        last = start - 1
+        span = min(2 * span, BLOCKS_MAX)
     raise ChainAccessError(f"{QUERIES_MAX:,} queries for logs reached only block {last:,}: use another node")
 
 

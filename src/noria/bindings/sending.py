@@ -72,7 +72,8 @@ class TransactionReverted(ChainAccessError):
 
     def __init__(self, message: str, result: TransactionResult, reason: str | None = None) -> None:
         super().__init__(message)
-        self.result, self.reason = result, reason
+        self.result = result
+        self.reason = reason
 
 
 class TransactionOverdue(ChainAccessError):
@@ -227,7 +228,9 @@ class TransactionSender:
                 pending = _Pending(nonce, to, data, value, gas, min(tip, fee), fee, head.number)
                 if refused is not None:
                     # The node may run a version that it has refused, so all versions share one nonce.
-                    nonce, pending.nonce, pending.hashes = refused.nonce, refused.nonce, refused.hashes
+                    nonce = refused.nonce
+                    pending.nonce = refused.nonce
+                    pending.hashes = refused.hashes
                 if tip_min:
                     pending.bumps = BUMPS_MAX  # Waiting must not raise a demanded tip beyond its limit.
                 self._sign(pending)
@@ -455,7 +458,8 @@ class TransactionSender:
 
         With `pending`, definitive errors are retried too, because that transaction may still be included.
         """
-        loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_SECONDS, PAUSE_SECONDS_MAX)
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(PAUSE_SECONDS, PAUSE_SECONDS_MAX)
         while True:
             try:
                 async with asyncio.timeout_at(deadline):

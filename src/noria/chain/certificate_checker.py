@@ -41,7 +41,8 @@ COMPILE_WAIT_SECONDS: Final = 1.0
 PARKED_MAX: Final = 256
 """Maximum number of suspect checks that wait for the compiler. A further one holds up the queue."""
 PAUSE_SECONDS_MIN: Final = 0.001
-_BLOCK, _ALARM = 0, 1
+_BLOCK = 0
+_ALARM = 1
 _POOL_PRIORITY: Final = {_BLOCK: 0, _ALARM: 10}
 
 _PRIVATE: Final = random.SystemRandom()
@@ -128,9 +129,12 @@ class CertificateChecker:
         on_suspect: Callable[[Hash32], None] = lambda root: None,
         draw: Callable[[], float] = _PRIVATE.random,
     ) -> None:
-        self._runner, self._verdicts = runner, verdicts
-        self._on_checked, self._on_suspect = on_checked, on_suspect
-        self._parameters, self._draw = parameters, draw
+        self._runner = runner
+        self._verdicts = verdicts
+        self._on_checked = on_checked
+        self._on_suspect = on_suspect
+        self._parameters = parameters
+        self._draw = draw
         self._states: OrderedDict[Hash32, CheckState] = OrderedDict()
         self._skipped: OrderedDict[Hash32, _Check] = OrderedDict()
         self._skipped_bytes = 0
@@ -265,7 +269,8 @@ class CertificateChecker:
             self._on_suspect(check.root)
             if not await self._is_compiled(certificate.program) and len(self._parked) < PARKED_MAX:
                 return CheckState.SUSPECT
-            begun, again = loop_time(), None
+            begun = loop_time()
+            again = None
             try:
                 again = await self._runner.confirm(certificate.program, data, certificate.fuel_limit)
             finally:

@@ -141,7 +141,10 @@ class ConsensusChain:
     ) -> None:
         self._known_signatures = SignatureCache(rules.scheme)
         self.rules = replace(rules, scheme=self._known_signatures)
-        self.tree, self.store, self.execution, self.clock = tree, store, execution, clock
+        self.tree = tree
+        self.store = store
+        self.execution = execution
+        self.clock = clock
         self.events = ConsensusEvents()
         self.refuted: set[Hash32] = set()
         self.suspect: set[Hash32] = set()
@@ -178,7 +181,8 @@ class ConsensusChain:
 
     async def start(self) -> None:
         """Replay restored blocks to the listeners, choose the head and start the background tasks."""
-        restored, self.restored = self.restored, []
+        restored = self.restored
+        self.restored = []
         for known in restored:
             # Load one body at a time: after a long period without finality they may not all fit in memory.
             body = await self.importer.thread(self.store.body, known.root)
@@ -391,7 +395,8 @@ class ConsensusChain:
         root = choose_head(
             self.tree.nodes, self.tree.final, self._fork_choice_epoch, self.refuted, self.suspect
         )
-        new, old = self.tree.get(root), self.head
+        new = self.tree.get(root)
+        old = self.head
         assert new is not None
         # Switch even if the head is unchanged. The execution chain follows a block as soon as it stores it,
         # even a refuted block that the node must not build on.

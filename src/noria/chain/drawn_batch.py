@@ -17,7 +17,8 @@ def drawn_batch(chain: ConsensusChain, block: Block) -> PaidBatch | None:
     """
     if block.certificate is None:
         return block.paid_batch
-    header, receipt = block.header, block.certificate.proof.receipt
+    header = block.header
+    receipt = block.certificate.proof.receipt
     # Ledgers only grow, so any later state of the block's chain holds the entry.
     view = chain.tree.view(block.root(chain.rules.genesis_root)) or chain.tree.view(chain.tree.final.root)
     snapshot = view.snapshot(epoch_of(chain.rules.parameters, header.slot)) if view else None

@@ -133,7 +133,8 @@ class OperationPool:
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
-        self.votes, self.evidence = VotePool(), EvidencePool()
+        self.votes = VotePool()
+        self.evidence = EvidencePool()
         self.publisher: GossipPublisher = NullPublisher()
         self.alarm_signer: tuple[Address, Signer] | None = None
         self._slasher = Slasher(chain.rules.genesis_root)
@@ -154,7 +155,8 @@ class OperationPool:
 
     async def import_vote(self, vote: SignedVote) -> ValidationOutcome:
         """Validate a vote and keep it for inclusion in a block."""
-        chain, target = self._chain, vote.vote.target.epoch
+        chain = self._chain
+        target = vote.vote.target.epoch
         if self.votes.has(vote):
             return AlreadyKnown()
         now = self._epoch
@@ -183,7 +185,8 @@ class OperationPool:
 
     def _tally(self, epoch: int) -> Tally | None:
         """Return the canonical chain's tally for a target epoch."""
-        head, parameters = self._chain.head, self._chain.rules.parameters
+        head = self._chain.head
+        parameters = self._chain.rules.parameters
         head_epoch = epoch_of(parameters, head.node.slot)
         finality = head.state.finality
         if epoch > head_epoch:
@@ -255,7 +258,8 @@ class OperationPool:
         unheard = reason_to_ignore(self._alarm_record, alarm, self._epoch, self._is_pending)
         if unheard is not None:
             return Ignored(unheard)
-        known, view = chain.tree.get(alarm.block_root), chain.tree.view(chain.head.root)
+        known = chain.tree.get(alarm.block_root)
+        view = chain.tree.view(chain.head.root)
         # An alarm can overtake a large input, and gossip delivers it only once.
         block = known.node if known and known.certificate else chain.arriving(alarm.block_root)
         if block is None or view is None:
@@ -353,7 +357,8 @@ class OperationPool:
         self.votes.prune(epoch_of(rules.parameters, final.node.slot))
 
     async def _forget_evidence(self, final: KnownBlock) -> None:
-        rules, chain = self._chain.rules, self._chain
+        rules = self._chain.rules
+        chain = self._chain
         views = [chain.tree.view(root) for root in (final.root, chain.head.root)]
         now = self._epoch
         # Check the head too: the final state lacks miners that registered later.

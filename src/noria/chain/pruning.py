@@ -76,7 +76,9 @@ class Pruner:
     """
 
     def __init__(self, engine: Engine, store: BlockStore, spec: ChainSpec, retention: Retention) -> None:
-        self._engine, self._store, self._retention = engine, store, retention
+        self._engine = engine
+        self._store = store
+        self._retention = retention
         self._parameters = spec.parameters
         self._hub = HubBlocks(engine) if CHILDREN in dict(spec.forks) else None
         self._reached = Horizon(0, 1)
@@ -161,7 +163,8 @@ class Pruner:
         The voting sets of the final block and its descendants come from the checkpoint that was final in that
         block's own state. After a pause of finality, that checkpoint is many epochs older than the block.
         """
-        parameters, retention = self._parameters, self._retention
+        parameters = self._parameters
+        retention = self._retention
         state = ConsensusState(self._engine, final.payload, parameters.leak_epochs)
         snapshot = min([state.finalised.epoch, *(tally.voting_epoch for tally in state.open_tallies)])
         epoch = min(snapshot - 1, epoch_of(parameters, final.slot) - retention.state_epochs)

@@ -80,7 +80,8 @@ async def open_chain(
     BlockStoreError
         If the block store is unusable.
     """
-    engine, spec = execution.engine, execution.spec
+    engine = execution.engine
+    spec = execution.spec
     genesis_header = engine.header(engine.genesis_hash)
     assert genesis_header is not None
     rules = chain_rules(spec, genesis_header, scheme)
@@ -109,7 +110,8 @@ async def open_chain(
 
 def require_matching_stores(engine: Engine, store: BlockStore) -> None:
     """Raise `StoresDisagree` if one store has deleted history that the other one still needs."""
-    folder, name = store.path.parent, store.path.name
+    folder = store.path.parent
+    name = store.path.name
     if store.first_height > max(engine.first_state, 1):
         problem = f"store/ is lost or outdated, and the blocks before {store.first_height} were removed"
     elif engine.first_state > store.first_needed_state:
@@ -180,7 +182,9 @@ def open_engine(path: Path, spec: ChainSpec) -> Engine:
 
 async def _restore(chain: ConsensusChain) -> None:
     """Rebuild the tree from the block store, executing the payloads that the engine lacks."""
-    store, tree, engine = chain.store, chain.tree, chain.execution.engine
+    store = chain.store
+    tree = chain.tree
+    engine = chain.execution.engine
     checkpoint: Checkpoint | None = None
     lost = False
     for candidate in store.final_checkpoints():

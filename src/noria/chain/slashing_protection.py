@@ -68,7 +68,9 @@ class SlashingProtection:
     def __init__(
         self, path: Path, genesis_root: Hash32, miner: Address, *, new_from: tuple[int, int] = (0, 0)
     ) -> None:
-        self._path, self._genesis_root, self._miner = path, genesis_root, miner
+        self._path = path
+        self._genesis_root = genesis_root
+        self._miner = miner
         self.record = SigningRecord()
         self.last_vote: SignedVote | None = None
         self.first_vote_epoch = 0
@@ -121,7 +123,8 @@ class SlashingProtection:
             tag = reader.blob("tag", max_bytes=len(JOURNAL_TAG))
             root = reader.fixed("genesis_root", HASH_BYTES)
             miner = reader.fixed("miner", ADDRESS_BYTES)
-            source, proposed = reader.integer("source_epoch", 64), reader.integer("proposed_slot", 64)
+            source = reader.integer("source_epoch", 64)
+            proposed = reader.integer("proposed_slot", 64)
             first = reader.integer("first_vote_epoch", 64)
             vote = reader.blob("vote", max_bytes=SIGNED_VOTE_BYTES_MAX)
             check = reader.fixed("check", HASH_BYTES)
@@ -137,7 +140,8 @@ class SlashingProtection:
                 f" 0x{self._miner.hex()} on 0x{self._genesis_root.hex()}: use another folder"
             )
         self.record = SigningRecord(last.vote if last else None, source, proposed)
-        self.last_vote, self.first_vote_epoch = last, first
+        self.last_vote = last
+        self.first_vote_epoch = first
 
     def _write(self, record: SigningRecord, vote: SignedVote | None) -> None:
         fields: list[rlp.RlpItem] = [
@@ -157,7 +161,8 @@ class SlashingProtection:
             raise SlashingProtectionError(
                 f"{self._path} cannot be written: {error.strerror}; the miner will not sign"
             ) from error
-        self.record, self.last_vote = record, vote
+        self.record = record
+        self.last_vote = vote
 
 
 _ADVICE: Final = (

@@ -28,7 +28,8 @@ class SlotClock:
     """
 
     def __init__(self, parameters: ChainParameters, genesis_seconds: int, wall: Callable[[], float]) -> None:
-        self._parameters, self._genesis = parameters, genesis_seconds
+        self._parameters = parameters
+        self._genesis = genesis_seconds
         self._wall = wall
 
     def milliseconds(self) -> int:

@@ -30,15 +30,19 @@ class StepRecorder:
     """Keeps ``store`` up to date with the final checkpoints of ``chain``."""
 
     def __init__(self, chain: ConsensusChain, store: StepStore) -> None:
-        self._chain, self._store, self._rules = chain, store, chain.rules
+        self._chain = chain
+        self._store = store
+        self._rules = chain.rules
         self._engine = chain.execution.engine
         self._recorded = 0
 
     async def catch_up(self) -> None:
         """Record the missing steps, newest first, as far back as bonds are locked and states exist."""
-        chain, thread = self._chain, self._chain.importer.thread
+        chain = self._chain
+        thread = self._chain.importer.thread
         async with chain.lock:
-            final, nodes = chain.tree.final, chain.tree.nodes
+            final = chain.tree.final
+            nodes = chain.tree.nodes
             # The votes may be on a branch that lost. A node that has just joined does not have them yet.
             tips = [node for node in nodes.values() if node.finalised == final]
             tip = max(tips, key=lambda node: node.height, default=chain.head.node)
@@ -67,7 +71,8 @@ class StepRecorder:
 
     def _anchor(self, epoch: int, block: StoredBlock) -> Anchor | None:
         snapshot = self._snapshot(epoch_of(self._rules.parameters, block.slot) + 1)
-        body, payload = self._chain.store.body(block.root), self._engine.header(block.payload)
+        body = self._chain.store.body(block.root)
+        payload = self._engine.header(block.payload)
         if snapshot is None or body is None or payload is None:
             return None
         nodes = self._engine.state_proof(block.payload, CONSENSUS, anchor_slots(snapshot.epoch))
@@ -76,7 +81,8 @@ class StepRecorder:
 
     def _finality(self, anchor: Anchor, links: Sequence[Sequence[AggregatedVote]]) -> bytes:
         """Return a finality that verifiers accept, or nothing. Votes do not name their set, so try each."""
-        rules, payload = self._rules, anchor.payload.block_hash
+        rules = self._rules
+        payload = anchor.payload.block_hash
         finalised = self._chain.tree.state_at(payload).contracts.finalised.epoch
         for epoch in steps.voting_epochs(rules.parameters, anchor.checkpoint.epoch, finalised):
             if (voting_set := self._snapshot(epoch)) is None:
@@ -112,9 +118,11 @@ class StepRecorder:
 
     def _thin(self, epoch: int) -> None:
         """Delete an old step, unless a verifier needs it to get from the previous step to the next."""
-        rules, store = self._rules, self._store
+        rules = self._rules
+        store = self._store
         if store.newest(Wanted(epoch, epoch))[0]:
-            after, (before, _) = store.step_after(epoch), store.newest(Wanted(1, epoch - 1))
+            after = store.step_after(epoch)
+            before, _ = store.newest(Wanted(1, epoch - 1))
             if after is None:
                 return
             previous = read_anchor(rules, before) if before else self._genesis()
@@ -135,7 +143,8 @@ class StepRecorder:
 
 def _without_repeats(votes: Sequence[AggregatedVote]) -> list[AggregatedVote]:
     """Return the largest aggregates that each add a signer."""
-    kept, signers = [], 0
+    kept = []
+    signers = 0
     for aggregate in sorted(votes, key=lambda aggregate: -aggregate.bits.bit_count()):
         if aggregate.bits & ~signers:
             kept.append(aggregate)

@@ -36,7 +36,8 @@ class StepStore:
     """The steps of one chain. Thread-safe. The first use opens the file; any can raise `BlockStoreError`."""
 
     def __init__(self, block_store: Path, genesis_root: Hash32) -> None:
-        self.path, self._genesis_root = block_store.with_name(FILE_NAME), genesis_root
+        self.path = block_store.with_name(FILE_NAME)
+        self._genesis_root = genesis_root
         self._lock = threading.Lock()
         self._db: sqlite3.Connection | None = None
         self._closed = False

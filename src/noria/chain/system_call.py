@@ -39,7 +39,8 @@ def finality_with(
     rules: ChainRules, parent: Parent, slot: int, votes: Sequence[AggregatedVote]
 ) -> FinalityState:
     """Return the finality state after a child block with these verified votes (protocol 4.7)."""
-    before, epoch = parent.block, epoch_of(rules.parameters, slot)
+    before = parent.block
+    epoch = epoch_of(rules.parameters, slot)
     finality = enter_epoch(
         rules.parameters, before.finality, before.root, epoch_of(rules.parameters, before.slot), epoch
     )
@@ -76,9 +77,12 @@ def slot_start(
         Whether the block's certificate contains a receipt.
     """
     parameters = rules.parameters
-    epoch, before = epoch_of(parameters, slot), epoch_of(parameters, parent.block.slot)
+    epoch = epoch_of(parameters, slot)
+    before = epoch_of(parameters, parent.block.slot)
     first = parent.block.height == 0
-    roots, members, inactive = [], [], 0
+    roots = []
+    members = []
+    inactive = 0
     if first or epoch > before:
         start = max(epoch - 1, 0) if first else max(before + 2, epoch - 1)
         roots = [

@@ -141,8 +141,13 @@ class ValidatorDuties:
         extra_data: bytes = b"",
         is_synced: Callable[[], bool] = lambda: True,
     ) -> None:
-        self._chain, self._operations, self._is_synced = chain, operations, is_synced
-        self._address, self._key, self._protection, self._work = address, key, protection, work
+        self._chain = chain
+        self._operations = operations
+        self._is_synced = is_synced
+        self._address = address
+        self._key = key
+        self._protection = protection
+        self._work = work
         self._fee_recipient = fee_recipient or address
         self._extra_data = extra_data
         self._decided_epoch = 0
@@ -186,7 +191,8 @@ class ValidatorDuties:
             return await self._vote(slot)
 
     async def _vote(self, slot: int) -> SignedVote | None:
-        chain, parameters = self._chain, self._chain.rules.parameters
+        chain = self._chain
+        parameters = self._chain.rules.parameters
         epoch = epoch_of(parameters, slot)
         head = chain.head
         if epoch <= self._decided_epoch or head.node.slot > slot or epoch < self._protection.first_vote_epoch:
@@ -249,7 +255,8 @@ class ValidatorDuties:
 
     def _record(self) -> SigningRecord:
         """Return the signing record or, before a new record's first vote, a conservative estimate."""
-        protection, tree = self._protection, self._chain.tree
+        protection = self._protection
+        tree = self._chain.tree
         if not protection.is_new:
             return protection.record
         return fallback_record(tree.nodes, tree.final, protection.first_vote_epoch)
@@ -313,7 +320,8 @@ class ValidatorDuties:
             return await self._make(plan, head)
 
     async def _make(self, plan: _Plan, head: KnownBlock) -> Block | None:
-        chain, rules = self._chain, self._chain.rules
+        chain = self._chain
+        rules = self._chain.rules
         begins = slot_start_seconds(rules.parameters, rules.genesis_seconds, plan.slot)
         attributes = BlockAttributes(
             timestamp=begins,
@@ -350,10 +358,12 @@ class ValidatorDuties:
 
     def _plan(self, view: BlockView, slot: int) -> _Plan | None:
         """Prepare all of the block except its payload. Return `None` if the miner does not win the slot."""
-        rules, parameters = self._chain.rules, self._chain.rules.parameters
+        rules = self._chain.rules
+        parameters = self._chain.rules.parameters
         epoch = epoch_of(parameters, slot)
         snapshot = snapshot_of(view, epoch)
-        row, record = snapshot.row(self._address), view.state.miner(self._address)
+        row = snapshot.row(self._address)
+        record = view.state.miner(self._address)
         if record is None or not self._has_registered_key(record) or row is None or record.jailed(epoch):
             return None
         eta = eta_for(view.block.randomness, epoch)
@@ -413,7 +423,8 @@ class ValidatorDuties:
         return replace(certificate, chunks=tuple(map(blob_id, chunks))), None, chunks
 
     def _signed(self, plan: _Plan, payload: bytes) -> tuple[Block, BlockState]:
-        rules, before = self._chain.rules, plan.view.block
+        rules = self._chain.rules
+        before = plan.view.block
         block = make_block(
             slot=plan.slot,
             parent_root=before.root,

@@ -35,7 +35,8 @@ class VerifyBudget:
     """
 
     def __init__(self, parameters: ChainParameters, draw: Callable[[], float], now: float) -> None:
-        self._parameters, self._draw = parameters, draw
+        self._parameters = parameters
+        self._draw = draw
         share = self._share = parameters.verify_share_percent / WHOLE_PERCENT
         self._seconds_per_fuel = SECONDS_PER_FUEL_INITIAL
         self._demand = 0.0

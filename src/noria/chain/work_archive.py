@@ -304,7 +304,8 @@ def _read_unit(row: Reader) -> tuple[ArchivedUnit, tuple[Piece, ...]]:
         if len(first) == HASH_BYTES:
             pieces.append(Hash32(first))
             continue
-        begin, end = int.from_bytes(first), listed.integer("end", 48)
+        begin = int.from_bytes(first)
+        end = listed.integer("end", 48)
         if not 0 <= end - begin <= _INPUT_BYTES_MAX:
             raise FieldOutOfRange(f"batch: an input's piece from {begin} to {end}")
         pieces.append((begin, end))

@@ -41,7 +41,10 @@ class ParentHistory:
     def __init__(
         self, access: HistoryAccess, child: int, path: Path, terms: HubParameters, head: Head
     ) -> None:
-        self.child, self.path, self.terms, self.head = child, path, terms, head
+        self.child = child
+        self.path = path
+        self.terms = terms
+        self.head = head
         self.final_number = 0
         self.database = open_store(path, access.genesis_root, child)
         with store_errors(path):

@@ -45,7 +45,9 @@ class LogMirror:
     """Keeps a child's `HubTables` in step with the canonical logs."""
 
     def __init__(self, access: HistoryAccess, database: sqlite3.Connection, child: int) -> None:
-        self._access, self._database, self._tables = access, database, HubTables(database)
+        self._access = access
+        self._database = database
+        self._tables = HubTables(database)
         self._topics = [None, [child_topic(child)]]
         self._span = PAGE_BLOCKS
         database.execute(
@@ -118,21 +120,25 @@ class LogMirror:
 
     async def _undo_orphans(self, head: Head, final: int) -> None:
         latest = self._mark()
-        mark, depth = self._mark("number <= ?", head.number), 1
+        mark = self._mark("number <= ?", head.number)
+        depth = 1
         while mark is not _START:
             block = head if mark.number == head.number else await self._block(mark.number, final)
             # `_confirm` decides about a pruned block.
             if block is None or mark.hash in (None, block.hash):
                 break
-            mark, depth = self._mark("number <= ?", mark.number - depth), 2 * depth
+            mark = self._mark("number <= ?", mark.number - depth)
+            depth = 2 * depth
         if mark != latest:
             self._undo(mark)
 
     async def _confirm(self, final: int) -> None:
-        confirmed, target = self._mark("is_confirmed"), self._mark("number <= ?", final)
+        confirmed = self._mark("is_confirmed")
+        target = self._mark("number <= ?", final)
         if target.is_confirmed:
             return
-        last, digest = confirmed.number, confirmed.digest
+        last = confirmed.number
+        digest = confirmed.digest
         while last < target.number:
             logs, last = await self._page(last + 1, target.number)
             digest = _digest(digest, logs)

@@ -49,9 +49,11 @@ def list_runtimes(
         try:
             state, path = "installed", str(installed(name).path)
         except RuntimeMissing:
-            state, path = "not installed", None
+            state = "not installed"
+            path = None
         except RuntimeDamaged:
-            state, path = "damaged", None
+            state = "damaged"
+            path = None
         rows.append(
             {
                 "name": name,

@@ -147,13 +147,15 @@ class BaseExecutor:
             self.calls.counter.expect(calls)
         try:
             future, parts = make()
-            key, closing = self.job_thread.job_key, None
+            key = self.job_thread.job_key
+            closing = None
             if key is not None:
                 parts, closing = self._sealed(key, parts, future.unit_files)
             limit = self._fuel_limit or self._weight_limit
             long_limit = FUEL_LIMIT_LONG if may_grow and self._fuel_limit is None else None
             lowered = 0 if offset is None else offset(limit)
-            limit, long_limit = limit - lowered, long_limit and long_limit - lowered
+            limit = limit - lowered
+            long_limit = long_limit and long_limit - lowered
 
             attempts: list[str] = []
             if self.job_thread.settings.choice.audit:
@@ -176,7 +178,8 @@ class BaseExecutor:
                     future.fail(error)
                     return
                 files = future.unit_files
-                had_folder, outcome = files.source is not None, outcome_of(result)
+                had_folder = files.source is not None
+                outcome = outcome_of(result)
                 end = second_input(future.conclude, files.stdout(outcome), parts[-1].data) if parts else None
                 is_repeated = end is not None or files.repeats(outcome)
                 if end is not None:
@@ -229,7 +232,8 @@ class BaseExecutor:
                 most = self.job_thread.facts.weight_bytes
                 if unit.input_bytes > most and self.job_thread.settings.public:
                     self._warn_of_weight(f"a call has {unit.input_bytes:,} bytes of input", f"{most:,} bytes")
-                future.canceller, future.unit = self.job_thread.stop_unit, unit
+                future.canceller = self.job_thread.stop_unit
+                future.unit = unit
                 self.job_thread.add(unit, future, is_bounded=is_bounded)
 
             # A closure over `queue` would form a cycle, which keeps the input and the result in memory.

@@ -79,12 +79,15 @@ class PreparedFunction:
     ) -> None:
         self._captured = _briefly(choice.capture, function)
         self.name, self.runtime = self._captured.name, self._captured.runtime
-        self.libraries, self.kind = self._captured.libraries, kind_of(function)
+        self.libraries = self._captured.libraries
+        self.kind = kind_of(function)
         self._wrapped: CapturedFunction | None = None
         self._is_apart = caller is CALL_APART
         if caller is not None and self.runtime != SCIENCE:
             self._wrapped = _briefly(choice.capture, function, caller)
-        self._function, self._choice, self._streams = function, choice, streams
+        self._function = function
+        self._choice = choice
+        self._streams = streams
         part = self._captured.part
         own = part.replace(packed_modules(), b"") if self.runtime == SCIENCE else part
         # Packages are compressed, so their code cannot be searched.
@@ -93,7 +96,8 @@ class PreparedFunction:
         self._states_of = streams.state_finder(own, objects) if streams else generator_states
         self._generators = self._states_of(objects)
         self._writers: dict[bytes, KeyWriter] = {}
-        self._map_key, self._checked = b"", 0
+        self._map_key = b""
+        self._checked = 0
         self._items: ItemState | None = None
 
     @property
@@ -211,7 +215,8 @@ def _briefly(serialise: Callable[..., T], *arguments: object) -> T:
 
 def conclusion(name: str, call: Call) -> Callable[..., Any]:
     """Return a function that decodes a unit's outcome: it returns the call's result or raises its error."""
-    classes, filters = call.classes, CallersFilters(call.runtime)
+    classes = call.classes
+    filters = CallersFilters(call.runtime)
     tables = call.tables
     unsent = call.unsent
     finish = positions_finisher(name, call)

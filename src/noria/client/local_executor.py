@@ -313,7 +313,8 @@ class LocalExecutor(Executor):
         try:
             for argument in sample:
                 ((sent,), _), unit = files.submitted(fn, (argument,), {})
-                unit.deliver, unit.is_kept = None, False
+                unit.deliver = None
+                unit.is_kept = False
                 units.append(unit)
                 futures.append(self._start(function, partial(encode, sent), unit))
                 arguments += [argument] if compare else []

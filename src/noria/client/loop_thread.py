@@ -23,7 +23,8 @@ class LoopThread:
         closed: Callable[[], Exception] = RuntimeError,
         late: Callable[[float | None], Exception] = TimeoutError,
     ) -> None:
-        self._closed, self._late = closed, late
+        self._closed = closed
+        self._late = late
         self.resources = AsyncExitStack()
         self._loop = asyncio.new_event_loop()
         self._turn = asyncio.Lock()

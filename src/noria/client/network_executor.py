@@ -231,7 +231,8 @@ class Executor(futures.Executor):
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
         self.choice = settings.choice
-        self._fuel_limit, self._runtime = fuel_limit, runtime
+        self._fuel_limit = fuel_limit
+        self._runtime = runtime
         self._max_workers = CALLS_AT_ONCE
         self._base = BaseExecutor(settings, fuel_limit, console, self._files)
         self._job_thread, self._calls = self._base.job_thread, self._base.calls
@@ -352,7 +353,8 @@ class Executor(futures.Executor):
                 label=chunk_label(function.name, calls, first),
             )
 
-        groups, window = files.groups(lambda: chunksize), buffersize or WINDOW
+        groups = files.groups(lambda: chunksize)
+        window = buffersize or WINDOW
         return self._base.calls.fixed_map(start_unit, groups, chunksize, window, timeout, is_lazy=is_lazy)
 
     @property

@@ -157,12 +157,14 @@ class NetworkFuture(Future[T]):
 
     def settle(self, settled: VerifiedResult, opened: Outcome | None = None) -> None:
         """Complete the future from a verified result; `opened` is its decrypted form if it is sealed."""
-        conclude, self._conclude = self._conclude, None
+        conclude = self._conclude
+        self._conclude = None
         self.unit = self.canceller = None
         if conclude is None or self.done():
             return
         outcome = opened or outcome_of(settled)
-        self._log, self._settled = outcome.log, settled
+        self._log = outcome.log
+        self._settled = settled
         try:
             result = self.unit_files.conclude(conclude, outcome, settled.unit_id)
         except Exception as error:

@@ -208,7 +208,8 @@ class ProgramExecutor:
         if source is None:
             raise ValueError("an estimate needs the program on this machine: name the module's file")
         limit = self._fuel_limit or FUEL_LIMIT_LONG
-        workers, sample = len(os.sched_getaffinity(0)), list(sample)
+        workers = len(os.sched_getaffinity(0))
+        sample = list(sample)
         with WorkerPool(workers, cache=compiled_folder()) as pool:
             files = self._files.program()
             units = [pool.submit(source, data, limit, folder=files.source) for data in sample]

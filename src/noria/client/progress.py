@@ -141,7 +141,8 @@ class ProgressBar:
                 snapshot = self._read_state()
                 loading = Loading("reading", *snapshot.reading) if snapshot.reading else snapshot.loading
                 runtime = self._show_loading(bar, runtime, loading)
-                done, total = snapshot.done - begin.done, snapshot.total - begin.done
+                done = snapshot.done - begin.done
+                total = snapshot.total - begin.done
                 bar.update(
                     calls,
                     completed=done,

@@ -47,7 +47,8 @@ class Repeats:
     def __init__(self, most: int = COUNTED_MAX) -> None:
         self._lock = threading.Lock()
         self._counts: dict[bytes, int] = {}
-        self._most, self._beyond = most, 0
+        self._most = most
+        self._beyond = 0
 
     def number(self, thing: bytes) -> int:
         """Return how often `thing` came before. Things beyond the capacity share one rising count."""

@@ -42,7 +42,8 @@ class EnclaveEntry(msgspec.Struct):
 
 def entry_of(proof: EnclaveProof) -> EnclaveEntry:
     """Return a proof in the form in which a receipt file stores it."""
-    enclave, attestation = proof.enclave, proof.enclave.attestation
+    enclave = proof.enclave
+    attestation = proof.enclave.attestation
     return EnclaveEntry(
         simulated=proof.simulated,
         platform=format_data(proof.platform),

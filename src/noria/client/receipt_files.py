@@ -252,7 +252,8 @@ class JobReceipt:
         settled = self.settled
         first = settled.replicas[0].receipt if settled.replicas else None
         output = settled.output if len(settled.output) <= OUTPUT_BYTES_MAX and not self.enclaves else None
-        program, folder = settled.program, None
+        program = settled.program
+        folder = None
         if settled.folder is not None:
             folder = _Folder(format_data(settled.folder), format_data(program))
             program = folder_program(program, settled.folder)
@@ -279,7 +280,8 @@ class JobReceipt:
 
     def save(self, path: str | Path) -> None:
         """Write the receipt to a file, which `verify_receipt_file` and ``noria receipt verify`` check."""
-        data, mode = self.encode() + b"\n", 0o666 if self.input is None else 0o600
+        data = self.encode() + b"\n"
+        mode = 0o666 if self.input is None else 0o600
         try:
             with open(path, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
                 file.write(data)
@@ -334,7 +336,8 @@ def _check(file: _File) -> CheckedFile:
     found = unit_id(program, input_id, file.fuel_limit)
     if found != named:
         raise ValueError(f"program, input and fuel limit give unit 0x{found.hex()}, not {file.unit_id}")
-    real, folder = program, None
+    real = program
+    folder = None
     if file.folder is not msgspec.UNSET:
         real = ProgramId(_hash(file.folder.program, "the folder's program"))
         folder = BlobId(_hash(file.folder.id, "the folder's id"))

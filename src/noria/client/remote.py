@@ -98,7 +98,8 @@ class Remote(Pickled):
 
     def __repr__(self) -> str:
         """Show the class name that the miner gave, and the size of the pickle. No unit runs."""
-        name, size = self._pickle.name, len(self._pickle.data)
+        name = self._pickle.name
+        size = len(self._pickle.data)
         unit, scale = ("MB", 10**6) if size >= 10**7 else ("kB", 1000) if size >= 1000 else ("bytes", 1)
         return f"<Remote {name if NAME.fullmatch(name) else 'object'}, {round(size / scale)} {unit}>"
 

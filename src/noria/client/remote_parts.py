@@ -33,7 +33,8 @@ class LentParts:
         if not parts:
             return answer
         is_whole = parts[0] is answer
-        key, entry = (is_whole and _digest(use)) or object(), (parts, _digest(parts), label)
+        key = (is_whole and _digest(use)) or object()
+        entry = (parts, _digest(parts), label)
         kept = self._copies.setdefault(key, entry)[0]
         return kept[0] if is_whole else answer
 
@@ -47,7 +48,8 @@ class LentParts:
 
     def share(self, answer: Any) -> None:
         """Let each `Remote` in an answer use this record."""
-        waiting, seen = [answer], set()
+        waiting = [answer]
+        seen = set()
         while waiting:
             if isinstance(value := waiting.pop(), Pickled):
                 object.__setattr__(value, "_lent", self)

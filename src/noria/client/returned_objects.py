@@ -36,7 +36,9 @@ class ReturnedObjects:
     def __init__(self, packages: tuple[str, ...], *, trusts: bool, is_confidential: bool = False) -> None:
         if type(trusts) is not bool:
             raise TypeError(f"trust_results must be True or False, not {trusts!r:.40}")
-        self.packages, self.trusts, self.is_confidential = packages, trusts, is_confidential
+        self.packages = packages
+        self.trusts = trusts
+        self.is_confidential = is_confidential
         self.known: set[Hashable] = set()
         """The functions that have needed a second attempt."""
 
@@ -58,14 +60,18 @@ class Conclusion:
     __slots__ = ("_arguments_bytes", "_call", "_decode", "_function", "_objects", "_other_bytes")
 
     def __init__(self, objects: ReturnedObjects, name: str, function: Hashable, call: Call) -> None:
-        self._objects, self._function, self._decode = objects, function, conclusion(name, call)
-        self._arguments_bytes, self._other_bytes = len(call.pieces[-1]), sum(map(len, call.pieces[:-1]))
+        self._objects = objects
+        self._function = function
+        self._decode = conclusion(name, call)
+        self._arguments_bytes = len(call.pieces[-1])
+        self._other_bytes = sum(map(len, call.pieces[:-1]))
         # The unit holds the input.
         self._call = replace(call, pieces=())
 
     def __call__(self, outcome: Outcome) -> Any:
         """Return the result, with a `Remote` or the loaded object for each pickle."""
-        call, packages = self._call, self._objects.packages
+        call = self._call
+        packages = self._objects.packages
         opened: list[tuple[Remote, Pickle]] = []
 
         def receive(name: object, data: object, position: object, numbers: object) -> object:

@@ -62,7 +62,8 @@ class RuntimeChoice:
             from noria.work.capture.packages import bundle
 
             packed = bundle(names, self._guest)
-            self.bundle, self._guest = packed.data, packed.guest
+            self.bundle = packed.data
+            self._guest = packed.guest
             self._own = packed.own
             if packed.guest.is_science:
                 self.name = self.select(f"package {', '.join(names)}", SCIENCE.runtime)

@@ -110,7 +110,8 @@ async def seek_admission(
         reasons.append(outcome.reason if isinstance(outcome, Declined) else f"{_name(url)} gave no result")
     if await is_member(access, account.address):
         return None
-    shown, why = checksum_address(account.address), f" ({'; '.join(reasons)})" if reasons else ""
+    shown = checksum_address(account.address)
+    why = f" ({'; '.join(reasons)})" if reasons else ""
     return f"{shown} is not a member{why}: ask a founder to run `noria network admit {shown}`"
 
 
@@ -126,7 +127,8 @@ def read_outcome(key: bytes, request: bytes, answer: str) -> Outcome:
 
 async def _request(sponsor: Sponsor, request: Pay | Admit) -> tuple[str, _Result]:
     """Try a sponsor's URLs until one does not decline, and return it with its answer."""
-    sealed, refusals = seal(sponsor.key, msgspec.json.encode(request), sponsorship.CONTEXT), []
+    sealed = seal(sponsor.key, msgspec.json.encode(request), sponsorship.CONTEXT)
+    refusals = []
     for url in sponsor.urls:
         if not isinstance(outcome := await _ask(url, sponsor.key, sealed), Declined):
             return url, outcome

@@ -40,7 +40,8 @@ class Submissions:
         files: ExecutorFiles,
         is_own_thread: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._close, self._is_own_thread = close, is_own_thread
+        self._close = close
+        self._is_own_thread = is_own_thread
         self.files = files
         self.counter = CallCounter()
         self.graph = TaskGraph(self.counter)

@@ -79,7 +79,8 @@ class BatchRunner:
         try:
             keys = self._keys(tasks)
         except Exception as error:
-            keys, problem = [b""] * len(tasks), error
+            keys = [b""] * len(tasks)
+            problem = error
 
         def start_unit(calls: list[Arguments], /, **_: bool) -> Any:
             self.check_open()
@@ -109,7 +110,8 @@ class BatchRunner:
 
     def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer) -> Any:
         """Queue tasks as one unit, or raise `NeedsOwnUnit` if they need a folder."""
-        files, first = self.executor._files, sent[0][1]
+        files = self.executor._files
+        first = sent[0][1]
         kinds = [kind_of(task[0]) for _, task in sent]
         if len(sent) > 1 and any(map(files.has_folder, kinds)):
             raise NeedsOwnUnit
@@ -124,7 +126,8 @@ class BatchRunner:
 
     def _keys(self, tasks: Sequence[Task]) -> list[bytes]:
         """Return the key of each task's random stream."""
-        streams, keys = self.executor._streams, []
+        streams = self.executor._streams
+        keys = []
         prepared: dict[int, PreparedFunction] = {}
         for task in tasks:
             try:

@@ -176,9 +176,11 @@ async def faucet(
         If the transaction fails or is unconfirmed, or the saved network is unreadable.
     """
     if not (fund_key or sponsors) and (saved := load_network()) and saved.genesis_root == access.genesis_root:
-        fund_key, sponsors = saved.fund_key, saved.sponsors
+        fund_key = saved.fund_key
+        sponsors = saved.sponsors
     # One NOR is ample for the transfer's fee.
-    needed, reasons = Wei(amount + NOR), []
+    needed = Wei(amount + NOR)
+    reasons = []
     if fund_key:
         fund = PrivateKey(fund_key)
         if (balance := await access.balance(fund.address)) >= needed:

@@ -61,7 +61,8 @@ async def find_jobs(access: ChainAccess, account: Address, *, ended: int) -> Acc
     """
     if not await access.nonce(account):
         return AccountJobs([], 0)
-    final, count = await access.finalised_number(), await read_job_count(access)
+    final = await access.finalised_number()
+    count = await read_job_count(access)
     path = user_state_path("noria", appauthor=False) / "jobs" / f"{access.genesis_root.hex()}-{account.hex()}"
     searched = _load(path, count)
     unread = await _search(access, account, searched, count, final)
@@ -72,7 +73,9 @@ async def find_jobs(access: ChainAccess, account: Address, *, ended: int) -> Acc
         for place, number in enumerate(newest)
         if place < ended or (seen := searched.own[number]) is None or seen > final
     ]
-    rules, jobs, shown = await read_rules(access), [], set(newest[:ended])
+    rules = await read_rules(access)
+    jobs = []
+    shown = set(newest[:ended])
     for start in range(0, len(wanted), READS):
         numbers = wanted[start : start + READS]
         read = await asyncio.gather(*(read_job_on_chain(access, number, rules) for number in numbers))
@@ -89,7 +92,8 @@ async def find_jobs(access: ChainAccess, account: Address, *, ended: int) -> Acc
 
 async def _search(access: ChainAccess, account: Address, searched: _Searched, count: int, final: int) -> int:
     """Read the newer jobs and then the older ones. Return how many stay unread."""
-    end, settled = time.monotonic() + SEARCH_SECONDS, count
+    end = time.monotonic() + SEARCH_SECONDS
+    settled = count
     while searched.high < count or searched.low > 1:
         if searched.high < count:
             numbers = range(searched.high + 1, min(searched.high + READS, count) + 1)

@@ -57,7 +57,8 @@ class CallersFilters:
     def check(self, function: str, log: bytes) -> None:
         """Report the first warning in a call's log that the filters would have raised."""
         for found in islice(_WARNING.finditer(log if self._filters else b""), WARNINGS_MAX):
-            name, text = found[1].decode(), mask_unprintable(found[2].decode(errors="replace"))
+            name = found[1].decode()
+            text = mask_unprintable(found[2].decode(errors="replace"))
             if self._raises(self._category(name), text):
                 _tell(
                     f"{function} went on after {name}: {text}; this process's filter 'error' has no effect in"

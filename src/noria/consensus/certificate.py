@@ -337,7 +337,8 @@ def decode_certificate(data: bytes) -> Certificate | PaidBatch | None:
     first = reader.blob("proof", max_bytes=PROOF_BYTES_MAX)
     if len(first) <= HASH_BYTES:  # Every proof is longer than a job's number.
         reader = Reader.open(data, "certificate", max_bytes=CERTIFICATE_BYTES_MAX)
-        job, k = reader.integer("job", 256), reader.integer("k", 32)
+        job = reader.integer("job", 256)
+        k = reader.integer("k", 32)
         batch = PaidBatch(job, k, Hash32(reader.fixed("root", HASH_BYTES)))
         reader.close()
         return batch

@@ -145,7 +145,8 @@ def count_vote(state: FinalityState, aggregate: AggregatedVote, voting_set: Snap
     tally = tally_for(state, aggregate.vote)
     counted = replace(tally, bits=tally.bits | aggregate.bits)
     tallies = tuple(counted if other is tally else other for other in state.tallies)
-    justified, finalised = state.justified, state.finalised
+    justified = state.justified
+    finalised = state.finalised
     if 3 * voting_set.weight_of(counted.bits) > 2 * voting_set.total_weight:
         if tally.target.epoch > justified.epoch:
             justified = tally.target

@@ -174,10 +174,12 @@ def _check_proposals(
     evidence: ProposalEvidence,
     epoch: int,
 ) -> tuple[Address, ...]:
-    first, second = evidence.first, evidence.second
+    first = evidence.first
+    second = evidence.second
     if not double_proposal(genesis_root, first, second):
         raise NoOffence("the headers are not different blocks of one proposer for one slot")
-    proposer, slot = first.header.proposer, first.header.slot
+    proposer = first.header.proposer
+    slot = first.header.slot
     offence_epoch = epoch_of_offence(parameters, evidence)
     _require_begun(offence_epoch, epoch)
     record = state.miner(proposer)
@@ -197,7 +199,8 @@ def _check_votes(
     evidence: VoteEvidence,
     epoch: int,
 ) -> tuple[Address, ...]:
-    first, second = evidence.first, evidence.second
+    first = evidence.first
+    second = evidence.second
     if not slashable(first.vote, second.vote):
         raise NoOffence("the votes neither share a target epoch nor does one surround the other")
     offence_epoch = epoch_of_offence(parameters, evidence)
@@ -267,7 +270,8 @@ def _vote_fields(attributed: AttributedVote) -> rlp.RlpItem:
 
 def _read(reader: Reader) -> Evidence:
     kind = reader.integer("kind", 8)
-    first, second = reader.list("first"), reader.list("second")
+    first = reader.list("first")
+    second = reader.list("second")
     evidence: Evidence
     if kind == _PROPOSALS:
         evidence = ProposalEvidence(read_signed_header(first), read_signed_header(second))

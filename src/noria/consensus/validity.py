@@ -273,7 +273,8 @@ def check_before_forwarding(
     InvalidBlock, NotYet
         A subclass that names the cheapest failed check.
     """
-    header, parameters = block.header, rules.parameters
+    header = block.header
+    parameters = rules.parameters
     held = held_milliseconds(parameters, rules.genesis_seconds, header.slot, time_milliseconds)
     if held:
         raise FromTheFuture(f"slot {header.slot} starts in {held} ms")
@@ -350,7 +351,8 @@ def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> Finality
     WrongVotes, VoterInJail, SnapshotMissing
         If a vote cannot be counted.
     """
-    parameters, before = rules.parameters, parent.block
+    parameters = rules.parameters
+    before = parent.block
     epoch = epoch_of(parameters, block.header.slot)
     finality = enter_epoch(parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch)
     for aggregate in block.votes:
@@ -397,7 +399,8 @@ def check_result(certificate: Certificate, *, status: int, output_id: BlobId, fu
         If the status, the output or the fuel differs.
     """
     receipt = certificate.proof.receipt
-    claimed, found = (receipt.status, receipt.output_id, receipt.fuel), (status, output_id, fuel)
+    claimed = (receipt.status, receipt.output_id, receipt.fuel)
+    found = (status, output_id, fuel)
     if claimed != found:
         raise CertificateRefuted(
             f"unit {receipt.unit_id.hex()} gave status {status}, output {output_id.hex()}, fuel {fuel}; the"
@@ -406,7 +409,8 @@ def check_result(certificate: Certificate, *, status: int, output_id: BlobId, fu
 
 
 def _proposer(rules: ChainRules, block: Block, parent: ParentView) -> tuple[SnapshotRow, int]:
-    epoch, proposer = epoch_of(rules.parameters, block.header.slot), block.header.proposer
+    epoch = epoch_of(rules.parameters, block.header.slot)
+    proposer = block.header.proposer
     snapshot = snapshot_of(parent, epoch)
     row = snapshot.row(proposer)
     if row is None:

@@ -270,7 +270,8 @@ def _credits_until(state: StateView, miners: Sequence[Address], epochs: Sequence
 
 def _with_gap_shares(rows: Sequence[SnapshotRow], bonds: Sequence[int]) -> list[SnapshotRow]:
     """Add each bond's share, so that the weight of departed miners cannot keep the others from proposing."""
-    total_weight, total_bond = sum(row.weight for row in rows), sum(bonds)
+    total_weight = sum(row.weight for row in rows)
+    total_bond = sum(bonds)
     shares = (total_weight * bond // (GAP_SHARE * total_bond) for bond in bonds)
     return [
         replace(row, weight=row.weight + share, grant=row.grant + share)

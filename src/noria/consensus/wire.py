@@ -83,7 +83,10 @@ class Reader:
     __slots__ = ("_at", "_data", "_end", "what")
 
     def __init__(self, data: bytes, what: str, start: int, end: int) -> None:
-        self._data, self.what, self._at, self._end = data, what, start, end
+        self._data = data
+        self.what = what
+        self._at = start
+        self._end = end
 
     @classmethod
     def open(cls, data: bytes, what: str, *, max_bytes: int) -> Reader:
@@ -162,7 +165,8 @@ class Reader:
         InvalidMessage
             If the next field is not a list of lists, or has more than `max_items` items.
         """
-        outer, count = self.list(field), 0
+        outer = self.list(field)
+        count = 0
         while not outer.at_end:
             if count == max_items:
                 raise TooManyItems(f"{self.what}: more than {max_items} {field}")
@@ -189,7 +193,9 @@ class Reader:
 
     def _next(self, field: str) -> tuple[bool, int, int]:
         """Advance past the next item; return whether it is a list, and the bounds of its contents."""
-        data, at, limit = self._data, self._at, self._end
+        data = self._data
+        at = self._at
+        limit = self._end
         if at >= limit:
             raise WrongShape(f"{self.what}: {field} is missing")
         first = data[at]
@@ -197,7 +203,8 @@ class Reader:
             self._at = at + 1
             return False, at, at + 1
         is_list = first >= 0xC0
-        size, start = first - (0xC0 if is_list else 0x80), at + 1
+        size = first - (0xC0 if is_list else 0x80)
+        start = at + 1
         if size >= _SHORT:
             width = size - _SHORT + 1
             start = at + 1 + width

@@ -193,18 +193,22 @@ def _run_in_enclaves(
             outcome = executor.submit_archive("main", archive, conclude).result()
     except Exception as error:
         problem = error
-    holders, cost = executor.job.key_holders, int(executor.stats().spent)
+    holders = executor.job.key_holders
+    cost = int(executor.stats().spent)
     if problem is None:
         return replace(outcome, enclaves=holders, cost=cost)
     kind = NoEnclaveYet if isinstance(problem, JobError) and not holders else RunFailed
     failed = kind(f"no enclave has run the script: {problem}")
-    failed.enclaves, failed.cost = holders, cost
+    failed.enclaves = holders
+    failed.cost = cost
     raise failed from problem
 
 
 def _conclude(result_bytes: int, notices: list[str], ended: workers.Outcome) -> Outcome:
     """Read a unit's output, all of which the script may have forged. This builds none of its objects."""
-    result, reason, body = None, "", ended.output[len(OUTPUT_MAGIC) + 1 :]
+    result = None
+    reason = ""
+    body = ended.output[len(OUTPUT_MAGIC) + 1 :]
     try:
         if ended.status != Status.OK:
             reason = str(failure("main", ended.status, ended.fuel, ended.seconds, ended.log))

@@ -34,9 +34,12 @@ class CollateralCache:
     """
 
     def __init__(self, host: EnclaveHost, clock: Callable[[], float]) -> None:
-        self._host, self._clock = host, clock
-        self._retry, self._due = Backoff(*RETRY_SECONDS), 0.0
-        self.data, self.problem = b"", ""
+        self._host = host
+        self._clock = clock
+        self._retry = Backoff(*RETRY_SECONDS)
+        self._due = 0.0
+        self.data = b""
+        self.problem = ""
 
     def verify(self, quote: bytes, collateral: bytes) -> Claims:
         """Verify a quote as a requester would now, or raise `InvalidQuote`."""
@@ -53,7 +56,8 @@ class CollateralCache:
             return False
         try:
             data, self.problem = await self._choose(quote)
-            claims, now = self.verify(quote, data), self._clock()
+            claims = self.verify(quote, data)
+            now = self._clock()
         except (CollateralUnavailable, InvalidQuote) as error:
             self.problem = f"no valid collateral was fetched, and the node will retry: {error}"
         else:

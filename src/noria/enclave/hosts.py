@@ -53,7 +53,9 @@ class SgxHost:
     starting = "the worker is being loaded into protected memory"
 
     def __init__(self, launch: Launch, url: str) -> None:
-        self._launch, self._url, self.units = launch, url, launch.units
+        self._launch = launch
+        self._url = url
+        self.units = launch.units
         self.programs = _programs(launch.has_science)
 
     @contextmanager
@@ -99,8 +101,10 @@ class SimulatedHost:
     ) -> None:
         from noria.attestation.simulator import SimulatedMachine
 
-        self.machine, self.units = SimulatedMachine(seed=miner), units
-        self._folder, self._url = folder, url
+        self.machine = SimulatedMachine(seed=miner)
+        self.units = units
+        self._folder = folder
+        self._url = url
         self.programs = _programs(science is not None)
         command = simulated_command(folder, units, module, cache, *([science] if science else []))
         self._command = WorkerCommand(command, COMPILE_SECONDS)

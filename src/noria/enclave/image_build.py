@@ -124,7 +124,8 @@ def _check_glibc(root: Path, gramine: Gramine) -> None:
         data = (path.read_bytes() for path in paths if path.is_file())
         return {int(minor) for each in data for minor in re.findall(rb"\0GLIBC_2\.(\d+)", each)}
 
-    needed, provided = versions(root.rglob("*")), versions(gramine.glibc.iterdir())
+    needed = versions(root.rglob("*"))
+    provided = versions(gramine.glibc.iterdir())
     if max(needed, default=0) > max(provided, default=0):
         cause = f"the worker needs glibc 2.{max(needed)}, but Gramine has 2.{max(provided, default=0)}"
         raise EnclaveUnavailable(cause, "build in an older system, such as a container with Debian 12")

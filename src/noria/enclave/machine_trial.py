@@ -40,7 +40,9 @@ def trial_quote(launch: Launch) -> tuple[bytes, bytes]:
 
 
 async def _request_quote(launch: Launch) -> tuple[bytes, bytes]:
-    miner, chain, challenge = Address(bytes(20)), Hash32(bytes(32)), secrets.token_bytes(32)
+    miner = Address(bytes(20))
+    chain = Hash32(bytes(32))
+    challenge = secrets.token_bytes(32)
     command = WorkerCommand(launch.command, launch.start_seconds, launch.folder, launch.environment)
     async with running_worker(command) as worker:
         with closing(EnclavePool(1, lambda: worker.port)) as pool:

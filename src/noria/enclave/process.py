@@ -44,15 +44,19 @@ class Worker(asyncio.Protocol):
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self.process = process
         self.port: int | None = None
-        self.has_started, self._has_ended = asyncio.Event(), asyncio.Event()
-        self._partial, self._last_line, self._lines = b"", "", 0
+        self.has_started = asyncio.Event()
+        self._has_ended = asyncio.Event()
+        self._partial = b""
+        self._last_line = ""
+        self._lines = 0
 
     def data_received(self, data: bytes) -> None:
         """Find the port in the worker's output, and log the other lines."""
         *lines, self._partial = (line[:LINE_BYTES_MAX] for line in (self._partial + data).split(b"\n"))
         for line in filter(bytes.strip, lines):
             if self.port is None and (port := listening_port(line + b"\n")):
-                self.port, self._last_line = port, ""
+                self.port = port
+                self._last_line = ""
                 self.has_started.set()
                 continue
             self._last_line = line.decode(errors="replace").strip()

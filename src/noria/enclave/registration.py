@@ -74,8 +74,12 @@ class EnclaveRegistration:
         ask_price: int | None,
         report: Callable[[str], None],
     ) -> None:
-        self._enclave, self._access, self._sender = enclave, access, sender
-        self._peer, self._ask_price, self._report = peer, ask_price, report
+        self._enclave = enclave
+        self._access = access
+        self._sender = sender
+        self._peer = peer
+        self._ask_price = ask_price
+        self._report = report
         self._attempts = Backoff(*ATTEMPT_SECONDS)
         self._has_warned = self._lacks_gas = False
         self._transaction: Hash32 | None = None
@@ -98,20 +102,21 @@ class EnclaveRegistration:
             if problem != self.problem:
                 _log.warning("enclave_not_registered", reason=str(error))
                 self._report(f"enclave: {problem}")
-            self.problem, self._lacks_gas = problem, False
+            self.problem = problem
+            self._lacks_gas = False
 
     async def _step(self) -> None:
-        access, miner = self._access, self._sender.address
+        access = self._access
+        miner = self._sender.address
         entry = await read_enclave(access, miner)
         if entry is None and not await has_registry(access):
             return
         if entry is None and await self._is_retired():
-            self.entry, self.problem = (
-                None,
-                "the registration was retired: restart the node to register again",
-            )
+            self.entry = None
+            self.problem = "the registration was retired: restart the node to register again"
             return
-        head, bonded = await access.head(), await read_miner_terms(access, miner)
+        head = await access.head()
+        bonded = await read_miner_terms(access, miner)
         price = self._ask_price if bonded is None else bonded.ask_price
         if price is None:
             price = await read_floor_price(access) if entry is None else entry.ask_price
@@ -144,17 +149,20 @@ class EnclaveRegistration:
         self._has_warned = True
 
     async def _register(self, previous: RegisteredEnclave | None, price: int) -> None:
-        access, miner = self._access, self._sender.address
+        access = self._access
+        miner = self._sender.address
         head = await access.head()
         needed = GAS_MAX * (2 * head.base_fee + await access.tip())
         if await access.balance(miner) < needed:
             if not self.problem:
                 _log.warning("enclave_not_registered", reason="the miner's account cannot pay the gas")
             remedy = f"send {format_amount(needed)} to {checksum_address(miner)}"
-            self.problem, self._lacks_gas = f"the registration needs gas: {remedy}", True
+            self.problem = f"the registration needs gas: {remedy}"
+            self._lacks_gas = True
             return
         if self._lacks_gas:
-            self.problem, self._lacks_gas = "", False
+            self.problem = ""
+            self._lacks_gas = False
         # Half of the registry's window remains for the transaction to be included.
         oldest = max(head.number - QUOTE_BLOCKS // 2, previous.quote_block if previous else 0)
         if self._enclave.signer is None:
@@ -175,7 +183,8 @@ class EnclaveRegistration:
         self._attempts.delay(head.timestamp)
         result = await self._sender.send_call(ATTESTATION_REGISTRY, call)
         self._transaction = result.transaction
-        self.entry, self.problem = await read_enclave(access, miner), ""
+        self.entry = await read_enclave(access, miner)
+        self.problem = ""
         _log.info("enclave_registered", signer=offered.signer.hex(), gas=result.gas_used)
 
 

@@ -92,23 +92,31 @@ class EnclaveSupervisor:
         report: Callable[[str], None],
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._host, self._miner, self.genesis_root = host, key.address, genesis_root
+        self._host = host
+        self._miner = key.address
+        self.genesis_root = genesis_root
         self._key = key
-        self._recent_block, self._is_canonical = recent_block, is_canonical
-        self._report, self._clock = report, clock
+        self._recent_block = recent_block
+        self._is_canonical = is_canonical
+        self._report = report
+        self._clock = clock
         self._collateral = CollateralCache(host, clock)
         self._tasks = BackgroundTasks("enclave")
         self._worker: Worker | None = None
         self._verified: VerifiedEnclave | None = None
         self._admitting = asyncio.Lock()
-        self._probe_key, self._probe = JobKey.generate(), (b"", b"")
+        self._probe_key = JobKey.generate()
+        self._probe = (b"", b"")
         self._oldest_block = 0
         self._is_seal_key_lost = False
-        self.workers, self.is_simulated = host.units, host.root == TEST_ROOT
-        self.programs, self._started = host.programs, clock()
+        self.workers = host.units
+        self.is_simulated = host.root == TEST_ROOT
+        self.programs = host.programs
+        self._started = clock()
         self.pool = EnclavePool(host.units, lambda: self.port)
         self.claims: Claims | None = None
-        self.problem, self.restarts = "", 0
+        self.problem = ""
+        self.restarts = 0
 
     async def __aenter__(self) -> Self:
         """Start the worker in the background."""
@@ -169,7 +177,8 @@ class EnclaveSupervisor:
     async def admit(self, job: int, program: ProgramId, wrapped_key: bytes) -> None:
         """Give a job key to the enclave, or raise `Declined` (``busy``, ``key-refused``)."""
         async with self._admitting:
-            offered, worker = self.attestation(), self._worker
+            offered = self.attestation()
+            worker = self._worker
             assert worker is not None
             try:
                 try:
@@ -198,7 +207,8 @@ class EnclaveSupervisor:
             await asyncio.to_thread(self.pool.admit, PROBE_JOB, program, self._probe[1])
         except EnclaveRefused as error:
             if error.reason == "key-invalid" and self._verified and self._verified.attestation is offered:
-                self._verified, self._is_seal_key_lost = None, True
+                self._verified = None
+                self._is_seal_key_lost = True
                 self._set_problem("another user of this machine has requested quotes from the worker")
 
     # ------------------------------------------------------------ supervision
@@ -234,12 +244,17 @@ class EnclaveSupervisor:
 
     async def _keep_attested(self) -> None:
         quoted: _Quoted | None = None
-        retry, no_quote, invalid = Backoff(*RETRY_SECONDS), "", ""
+        retry = Backoff(*RETRY_SECONDS)
+        no_quote = ""
+        invalid = ""
         while True:
-            block, is_new = self._recent_block(), False
+            block = self._recent_block()
+            is_new = False
             if block is not None and self._clock() >= retry.due and self._needs_quote(quoted, block):
                 try:
-                    quoted, no_quote, is_new = await self._quote(block), "", True
+                    quoted = await self._quote(block)
+                    no_quote = ""
+                    is_new = True
                 except (EnclaveRefused, InvalidQuote) as error:
                     no_quote = f"no quote was issued, and the node will retry: {error}"
                     retry.delay(self._clock())
@@ -274,7 +289,8 @@ class EnclaveSupervisor:
 
     def _publish(self, quoted: _Quoted) -> str:
         """Offer a quote if the collateral verifies it. Otherwise offer none, and return the reason."""
-        collateral, block = self._collateral.data, quoted.block
+        collateral = self._collateral.data
+        block = quoted.block
         try:
             claims = self._collateral.verify(quoted.quote, collateral)
         except InvalidQuote as error:

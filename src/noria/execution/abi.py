@@ -56,7 +56,8 @@ def _codec(type_: str, field: Field, bits: Mapping[str, int]) -> Codec:
         item, _, count = type_[:-1].rpartition("[")
         return _array(_codec(item, field, bits), int(count) if count else None)
     if type_ == "tuple":
-        inner, names = tuple_codec(field["components"], bits), [each["name"] for each in field["components"]]
+        inner = tuple_codec(field["components"], bits)
+        names = [each["name"] for each in field["components"]]
         return Codec(
             inner.encode, lambda data, at: dict(zip(names, inner.decode(data, at), strict=True)), inner.size
         )
@@ -103,7 +104,9 @@ def _array(item: Codec, count: int | None) -> Codec:
 def _join(parts: Sequence[Codec], values: Any) -> bytes:
     if isinstance(values, str | bytes | bytearray) or len(_typed(values, Sequence)) != len(parts):
         raise AbiError(f"expected a list of {len(parts)} values, not {values!r:.80}")
-    heads, tails, offset = [], [], sum(part.size or WORD for part in parts)
+    heads = []
+    tails = []
+    offset = sum(part.size or WORD for part in parts)
     for part, value in zip(parts, values, strict=True):
         encoded = part.encode(value)
         heads.append(encoded if part.size else offset.to_bytes(WORD))
@@ -115,7 +118,8 @@ def _join(parts: Sequence[Codec], values: Any) -> bytes:
 
 def _split(parts: Sequence[Codec], words: int, data: bytes, start: int) -> list[Any]:
     """Decode consecutive values. No offset may point into the first `words` words."""
-    values, at = [], start
+    values = []
+    at = start
     for part in parts:
         found = at if part.size else start + _within(_number(data, at), words * WORD, len(data) - start)
         values.append(part.decode(data, found))

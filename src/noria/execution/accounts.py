@@ -332,7 +332,8 @@ class _UsualCrypto(msgspec.Struct):
 
 
 def _encrypt(private_key: bytes, password: str, n: int) -> _UsualCrypto:
-    scrypt, counter = _Scrypt(32, n, 8, 1, secrets.token_hex(16)), _Counter(secrets.token_hex(16))
+    scrypt = _Scrypt(32, n, 8, 1, secrets.token_hex(16))
+    counter = _Counter(secrets.token_hex(16))
     key = _derive(scrypt, password)
     ciphertext = _aes_ctr(key[:16], counter, private_key)
     mac = keccak256(key[16:] + ciphertext)
@@ -340,14 +341,16 @@ def _encrypt(private_key: bytes, password: str, n: int) -> _UsualCrypto:
 
 
 def _decrypt(crypto: _UsualCrypto, password: str) -> bytes:
-    key, ciphertext = _derive(crypto.kdfparams, password), bytes.fromhex(crypto.ciphertext)
+    key = _derive(crypto.kdfparams, password)
+    ciphertext = bytes.fromhex(crypto.ciphertext)
     if not hmac.compare_digest(keccak256(key[16:] + ciphertext).hex(), crypto.mac):
         raise ValueError("MAC mismatch")
     return _aes_ctr(key[:16], crypto.cipherparams, ciphertext)
 
 
 def _derive(scrypt: _Scrypt, password: str) -> bytes:
-    salt, most = bytes.fromhex(scrypt.salt), 2 * _MAX_SCRYPT_MEMORY_BYTES - 1
+    salt = bytes.fromhex(scrypt.salt)
+    most = 2 * _MAX_SCRYPT_MEMORY_BYTES - 1
     return hashlib.scrypt(
         password.encode(), salt=salt, n=scrypt.n, r=scrypt.r, p=scrypt.p, maxmem=most, dklen=scrypt.dklen
     )

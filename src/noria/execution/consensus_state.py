@@ -433,7 +433,8 @@ def _miner(index: int, row: Sequence[bytes]) -> MinerState:
 
 def _encode(arguments: Sequence[Any]) -> bytes:
     """Encode addresses, hashes, integers and lists of them. The general ABI encoder is too slow."""
-    head, tail = [], b""
+    head = []
+    tail = b""
     for value in arguments:
         if isinstance(value, bytes | int):
             head.append(value)

@@ -106,7 +106,8 @@ class Contract:
         event = self.event(log)
         if event is None or len(log.topics) != 1 + len(event.inputs.fields):
             return None
-        indexed, rest = event.inputs.decode(b"".join(log.topics[1:])), event.outputs.decode(log.data)
+        indexed = event.inputs.decode(b"".join(log.topics[1:]))
+        rest = event.outputs.decode(log.data)
         if indexed is None or rest is None:
             return None
         return {field["name"]: value for field, value in zip(event.fields, indexed + rest, strict=True)}
@@ -155,7 +156,8 @@ class Layout:
     """Fields that are encoded together, and their types."""
 
     def __init__(self, fields: Sequence[Field], bits: Mapping[str, int]) -> None:
-        self.fields, self._bits = fields, bits
+        self.fields = fields
+        self._bits = bits
         self.types = tuple(_type(field, bits).replace("string", "bytes") for field in fields)
 
     def encoder(self, values: Sequence[object]) -> bytes:

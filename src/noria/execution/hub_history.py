@@ -65,7 +65,8 @@ class HubBlocks:
         if goal <= first:
             return goal, []
         goal = min(goal, first + SCAN_BLOCKS)
-        stop, size = min(goal + ANCHOR_DEPTH, self._next + SCAN_BLOCKS), 0
+        stop = min(goal + ANCHOR_DEPTH, self._next + SCAN_BLOCKS)
+        size = 0
         while self._next < stop and size < SCAN_BYTES:
             logs = self._engine.logs_range_json(self._next, self._next, [CHAIN_HUB], [], _EVERY_LOG)
             for log in _LOGS.decode(logs):

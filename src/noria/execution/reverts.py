@@ -22,7 +22,8 @@ _PANIC_REASONS: Final = {
 
 def revert_reason(output: bytes) -> str | None:
     """Return the text of ``Error(string)`` or ``Panic(uint256)``; ``None`` for any other output."""
-    selector, body = output[:4], output[4:]
+    selector = output[:4]
+    body = output[4:]
     if selector == PANIC and len(body) >= 32:
         code = int.from_bytes(body[:32], "big")
         return _PANIC_REASONS.get(code, f"unknown panic code: {code:#x}")

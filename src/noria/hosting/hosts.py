@@ -66,7 +66,8 @@ class _Failed(Exception):
 
     def __init__(self, reason: object, status: int = 503, *, may_have_run: bool = True) -> None:
         super().__init__(reason)
-        self.status, self.may_have_run = status, may_have_run
+        self.status = status
+        self.may_have_run = may_have_run
 
 
 @dataclass(slots=True)
@@ -100,7 +101,8 @@ class _Known:
 
     def order(self, first: Address | None = None) -> list[Address]:
         """Return the hosts at random, but members before others, and those that have just failed last."""
-        since, hosts = loop_time() - SHUNNED_SECONDS, self.app.hosts
+        since = loop_time() - SHUNNED_SECONDS
+        hosts = self.app.hosts
         members = self.newest.head.members if self.newest else hosts
         return sorted(
             random.sample(hosts, len(hosts)),
@@ -140,7 +142,8 @@ class Hosts:
         known = await self._open(request.name)
         is_read = request.method in ("GET", "HEAD")
         async with _turn(known.calls):
-            now, nonce = int(time.time()), secrets.token_bytes(16)
+            now = int(time.time())
+            nonce = secrets.token_bytes(16)
             visit = Visit(request.encode(), now, nonce, (0, known.floor), is_read=is_read)
             found = await self._read(known, visit) if is_read else None
             host, answer, head = found or await self._write(known, replace(visit, is_read=False))
@@ -155,7 +158,8 @@ class Hosts:
 
     async def chunks(self, name: str, ids: Sequence[BlobId], caller: bytes = b"") -> dict[BlobId, bytes]:
         """Return chunks that match their ids. Only the owner, as `caller`, gets more than a static site."""
-        known, found = await self._find(name), dict[BlobId, bytes]()
+        known = await self._find(name)
+        found = dict[BlobId, bytes]()
 
         async def fetch(host: Address) -> dict[BlobId, bytes]:
             asked = tuple(dict.fromkeys(each for each in ids if each not in found))[: messages.CHUNKS_MAX]
@@ -207,7 +211,8 @@ class Hosts:
         except HttpError:
             if known.newest is None:
                 raise
-            known.newest_at, known.is_stale = loop_time(), True
+            known.newest_at = loop_time()
+            known.is_stale = True
 
     async def _read(self, known: _Known, visit: Visit) -> tuple[Address, Response, Head] | None:
         """Return one member's answer, or None if the request is a write."""
@@ -243,7 +248,8 @@ class Hosts:
                 answer = await self._call(known, host, visit, Response)
                 return host, answer, _head_of(known, host, visit, answer)
             except _Failed as error:
-                known.failed_at[host], failure = loop_time(), error
+                known.failed_at[host] = loop_time()
+                failure = error
                 if error.may_have_run:
                     raise _unknown(error) from None
         raise HttpError(503, f"No host takes the request, so nothing was changed: {failure}")

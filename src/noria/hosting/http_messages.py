@@ -103,7 +103,8 @@ def parse_response(data: bytes, method: str = "GET") -> HttpResponse:
     if len(data) > RESPONSE_BYTES_MAX:
         raise HttpError(502, f"The application's response is larger than {RESPONSE_BYTES_MAX // MIB} MiB.")
     malformed = HttpError(502, "The application's output is not one complete HTTP/1.1 response.")
-    parts, end = _Parts(), data.find(b"\r\n\r\n", 0, HEADER_BYTES_MAX) + 4
+    parts = _Parts()
+    end = data.find(b"\r\n\r\n", 0, HEADER_BYTES_MAX) + 4
     parser = httptools.HttpResponseParser(parts)
     try:
         parser.feed_data(data[:end])

@@ -23,9 +23,12 @@ def derive(request: bytes, fuel: int) -> tuple[int, bytes]:
     found = _REQUEST.fullmatch(request)
     if found is None or len(found[7]) % 2 or len(found[8]) % 2 or int(found[6]) > KEY_BYTES_MAX:
         return price, b""
-    size, password, salt = int(found[6]), bytes.fromhex(found[7].decode()), bytes.fromhex(found[8].decode())
+    size = int(found[6])
+    password = bytes.fromhex(found[7].decode())
+    salt = bytes.fromhex(found[8].decode())
     if found[4] in HASHES:
-        (digest_bytes, each), iterations = HASHES[found[4]], int(found[5])
+        digest_bytes, each = HASHES[found[4]]
+        iterations = int(found[5])
         price += -(-size // digest_bytes) * (iterations * each + 16 * len(salt))
         if price <= fuel:
             return price, hashlib.pbkdf2_hmac(found[4].decode(), password, salt, iterations, size)

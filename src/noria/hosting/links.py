@@ -36,14 +36,16 @@ class Links:
     """Dials hosts on demand. A node that hosts sets `local` to its own handler."""
 
     def __init__(self, access: ChainAccess, transport: TransportProtocol) -> None:
-        self.access, self.transport = access, transport
+        self.access = access
+        self.transport = transport
         self.local: Handler | None = None
         self._protocol = app_protocol(access.genesis_root).name
         self._link = lru_cache(_LINKS_MAX)(lambda _: _Link())
 
     async def connect(self, miner: Address) -> PeerId:
         """Return the connected peer of a miner, or raise `HostNotReached`."""
-        link, clock = self._link(miner), asyncio.get_running_loop().time
+        link = self._link(miner)
+        clock = asyncio.get_running_loop().time
         async with link.lock:
             if link.peer and (link.peer == self.transport.peer_id or self.transport.is_connected(link.peer)):
                 return link.peer
@@ -61,7 +63,8 @@ class Links:
 
     async def call(self, miner: Address, call: Call, seconds: float = CALL_SECONDS) -> bytes:
         """Send a call once and return the encoded answer. Raise `TransportError`."""
-        peer, data = await self.connect(miner), encode(call)
+        peer = await self.connect(miner)
+        data = encode(call)
         if peer != self.transport.peer_id:
             return await self.transport.request(peer, self._protocol, data, timeout_seconds=seconds)
         if self.local is None:

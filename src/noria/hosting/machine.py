@@ -95,7 +95,8 @@ async def step(runner: Runner, position: Position, write: Write, chunks: Chunks)
 async def _start(runner: Runner, old: Position, app: App, cause: Ran, chunks: Chunks) -> Step:
     """Run a start-up. If it fails, its cause is undone too, so the application keeps serving."""
     ran = await runner.start(app, _WithNew(cause.new_chunks, chunks))
-    log, fuel = cause.log + ran.log, cause.fuel + ran.fuel
+    log = cause.log + ran.log
+    fuel = cause.fuel + ran.fuel
     if ran.status != Status.OK:
         return Step(old, ran.status, log=log, fuel=fuel)
     position = Position(app.version, ran.state, app.start_state, app.start_time)

@@ -173,7 +173,8 @@ class Runner:
         new: dict[BlobId, bytes] = {}
         unreadable: Exception | None = None
         async with self._turns:
-            worker, is_sound = self._take(order.first), False
+            worker = self._take(order.first)
+            is_sound = False
             try:
                 async with asyncio.timeout(WALL_SECONDS):
                     await worker.send(order)
@@ -184,7 +185,8 @@ class Runner:
                             try:
                                 data = manifests.get(frame.first) or chunks.read(BlobId(Hash32(frame.first)))
                             except Exception as error:
-                                data, unreadable = b"", error
+                                data = b""
+                                unreadable = error
                             await worker.send(Frame(channel.OUTPUT, first=data))
                         elif progress is not None:
                             progress(frame.first.decode(), frame.number, frame.other)

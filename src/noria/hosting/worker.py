@@ -42,7 +42,8 @@ _ADDED: Final = b"\x04turn\x00\x39\x0ahost_alloc\x00\xfb\x28"
 
 def runtime_module() -> bytes:
     """Return a copy of the pinned Python that also exports ``turn`` and ``host_alloc``."""
-    old, new = bytes((7, 1 + len(_EXPORTS), 2)), bytes((7, 1 + len(_EXPORTS + _ADDED), 4))
+    old = bytes((7, 1 + len(_EXPORTS), 2))
+    new = bytes((7, 1 + len(_EXPORTS + _ADDED), 4))
     return installed().path.read_bytes().replace(old + _EXPORTS, new + _EXPORTS + _ADDED, 1)
 
 
@@ -100,7 +101,9 @@ class _Worker(process.Worker):
             if request.status == START:
                 return started
         self.apps.move_to_end(key)
-        app, root, seed = self.apps[key], request.second[:32], request.second[32:]
+        app = self.apps[key]
+        root = request.second[:32]
+        seed = request.second[32:]
         if app.state.id != root:
             app.state = self.folder(root)
         return self.turn(app, request, request.number, seed)
@@ -117,7 +120,8 @@ class _Worker(process.Worker):
         self.apps[key] = app
 
     def start_up(self, request: Frame) -> tuple[_App, Frame]:
-        version, state = self.folder(request.first[:32]), self.folder(request.first[32:])
+        version = self.folder(request.first[:32])
+        state = self.folder(request.first[32:])
         if {version.chunk_bytes, state.chunk_bytes} != {versions.CHUNK_BYTES}:
             raise versions.InvalidVersion("an application's chunks have 64 KiB; pack it with `noria deploy`")
         read = partial(self.chunk, request.first)
@@ -139,7 +143,8 @@ class _Worker(process.Worker):
         """Run a request, or a start-up if there are `scripts`."""
         if app.program is None:
             return Frame(channel.DONE, Status.FAILED, second=b"a static site runs no requests")
-        read, clock = partial(self.chunk, request.first), clock_of(app.state, time)
+        read = partial(self.chunk, request.first)
+        clock = clock_of(app.state, time)
         outcome, image = app.program.run_app(
             b"" if scripts else request.third,
             START_FUEL if scripts else REQUEST_FUEL,
@@ -176,9 +181,13 @@ class _Worker(process.Worker):
         if scripts:
             if image is None:
                 return failed(Status.FAILED, "the application exited during its start-up")
-            output.response, output.chunks = b"", {}
-            app.program, app.start, app.size = image, output, image.image_bytes
-        manifest, app.state = b"" if state == app.state else state.manifest, state
+            output.response = b""
+            output.chunks = {}
+            app.program = image
+            app.start = output
+            app.size = image.image_bytes
+        manifest = b"" if state == app.state else state.manifest
+        app.state = state
         return Frame(channel.DONE, Status.OK, outcome.fuel, is_due, 0, output.response, log, manifest)
 
 

@@ -75,7 +75,8 @@ def is_recent(rules: ChainRules, epoch: int, now_seconds: float) -> bool:
 
 def require_recent(rules: ChainRules, epoch: int, now_seconds: float) -> None:
     """Raise `CheckpointTooOld`, or `InvalidCheckpoint` for an epoch in the future."""
-    age, parameters = age_seconds(rules, epoch, now_seconds), rules.parameters
+    age = age_seconds(rules, epoch, now_seconds)
+    parameters = rules.parameters
     if not has_begun(rules, epoch, now_seconds):
         raise InvalidCheckpoint(
             f"epoch {epoch} begins only in {format_duration(-age)}: correct this machine's clock, or {REMEDY}"

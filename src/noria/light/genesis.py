@@ -25,6 +25,7 @@ def genesis_anchor(rules: ChainRules, spec: ChainSpec, header_rlp: bytes) -> Anc
         grant = miner.grant + (bond_grant(spec.parameters, miner.bond) if rules.snapshot_has_wages(0) else 0)
         if weight := min(credit, bond_weight_limit(spec.parameters, miner.bond)) + grant:
             rows.append(SnapshotRow(miner.address, miner.bls_key, 0, credit, weight, grant))
-    root, payload = rules.genesis_root, decode_payload_header(header_rlp)
+    root = rules.genesis_root
+    payload = decode_payload_header(header_rlp)
     snapshot = Snapshot(0, tuple(rows))
     return Anchor(Checkpoint(0, root), 0, payload, header_rlp, snapshot, genesis_randomness(root), b"")

@@ -67,7 +67,8 @@ class HeaderChain:
     @property
     def base(self) -> Link:
         """The anchor's block."""
-        anchor, payload = self.anchor, self.anchor.payload
+        anchor = self.anchor
+        payload = self.anchor.payload
         return Link(
             anchor.checkpoint.root, anchor.slot, payload.number, payload.block_hash, anchor.randomness
         )
@@ -124,14 +125,17 @@ class HeaderChain:
             raise Unproven("the headers do not descend from the trusted checkpoint")
         if kept + len(headers) > HEADERS_MAX:
             raise Unproven(f"the chain has over {HEADERS_MAX} blocks without finality: use a full node")
-        links, signatures = [self.base, *self._links[:kept]], list[Signed]()
+        links = [self.base, *self._links[:kept]]
+        signatures = list[Signed]()
         for signed in headers:
-            header, parent = signed.header, links[-1]
+            header = signed.header
+            parent = links[-1]
             if header.parent_root != parent.root or header.slot <= parent.slot:
                 raise FalseProof(f"the header of slot {header.slot} does not follow slot {parent.slot}")
             if self._seconds(header.slot) > now_seconds + CLOCK_SLACK_SECONDS:
                 raise Unproven(f"slot {header.slot} has not begun: check this machine's clock")
-            root, known = block_root(self.rules.genesis_root, header), self.at(parent.height + 1)
+            root = block_root(self.rules.genesis_root, header)
+            known = self.at(parent.height + 1)
             if known is not None and known.root == root:
                 links.append(known)
                 kept += 1
@@ -167,9 +171,12 @@ class HeaderChain:
 
     def _link(self, parent: Link, signed: SignedHeader, root: Hash32, signatures: list[Signed]) -> Link:
         """Return a header's link, and add the signatures on which it depends to ``signatures``."""
-        header, parameters, snapshot = signed.header, self.rules.parameters, self.anchor.snapshot
+        header = signed.header
+        parameters = self.rules.parameters
+        snapshot = self.anchor.snapshot
         randomness = after_block(parameters, parent.randomness, header.slot, header.vrf_proof)
-        row, won = snapshot.row(header.proposer), False
+        row = snapshot.row(header.proposer)
+        won = False
         if row is not None:
             message = vrf_message(self.rules.genesis_root, randomness.eta, header.slot)
             signatures += [(row.bls_key, root, signed.signature), (row.bls_key, message, header.vrf_proof)]
@@ -178,7 +185,8 @@ class HeaderChain:
 
     def _confirmed_by_weight(self, links: Sequence[Link], confirmed: int) -> int:
         """Count the blocks that more than a third of the weight has signed or built on."""
-        signers, weight = set(), 0
+        signers = set()
+        weight = 0
         for count in range(len(links), confirmed, -1):
             row = links[count - 1].signer
             if row is not None and row.miner not in signers:
@@ -194,7 +202,8 @@ class HeaderChain:
         This is a sequential likelihood-ratio test. By Ville's inequality, a forger's ratio ever reaches 2^b
         with a probability of at most 2^-b. It confirms blocks if the weight is spread over many miners.
         """
-        parameters, start = self.rules.parameters, links[first]
+        parameters = self.rules.parameters
+        start = links[first]
         forger = parameters.win_numerator / parameters.win_denominator / 3
         win_bits = math.log2(HONEST_ADVANTAGE)
         miss_bits = math.log2((1 - HONEST_ADVANTAGE * forger) / (1 - forger))

@@ -32,7 +32,8 @@ def encode_wanted(wanted: Wanted) -> bytes:
 def decode_wanted(data: bytes) -> Wanted:
     """Decode a request, or raise `InvalidMessage`."""
     reader = Reader.open(data, "request for a step", max_bytes=REQUEST_BYTES_MAX)
-    first, last = reader.integer("first", EPOCH_BITS), reader.integer("last", EPOCH_BITS)
+    first = reader.integer("first", EPOCH_BITS)
+    last = reader.integer("last", EPOCH_BITS)
     anchor_only = bool(reader.integer("anchor only", 1))
     reader.close()
     return Wanted(first, last, anchor_only)

@@ -122,7 +122,8 @@ def check_step(rules: ChainRules, trusted: Anchor, step: Step) -> None:
     FalseProof
         If the step leads backwards, or a signature is invalid.
     """
-    before, epoch = trusted.checkpoint.epoch, step.anchor.checkpoint.epoch
+    before = trusted.checkpoint.epoch
+    epoch = step.anchor.checkpoint.epoch
     if epoch <= before:
         raise FalseProof(f"the step to epoch {epoch} does not lead beyond epoch {before}")
     if not leads_to(trusted, step):

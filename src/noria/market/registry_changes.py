@@ -60,7 +60,8 @@ async def send_change(
     ChainAccessError
         As `TransactionSender.send_call`.
     """
-    loop, sender = asyncio.get_running_loop(), TransactionSender(access, key)
+    loop = asyncio.get_running_loop()
+    sender = TransactionSender(access, key)
     quarter_seconds = -(-epoch_seconds // 4)
     deadline: float | None = None
     reverts = 0
@@ -69,7 +70,8 @@ async def send_change(
             return await sender.send_call(MINER_REGISTRY, data, value)
         except TransactionReverted:
             # It may have slipped into the last quarter. The next estimate shows any other reason.
-            reverts, deadline = reverts + 1, None
+            reverts = reverts + 1
+            deadline = None
             if reverts > REVERTS_MAX:
                 raise
         except CallReverted as error:

@@ -290,7 +290,8 @@ class Machine:
         return lane.orders.get()
 
     def _packages_of(self, order: _Order, stack: ExitStack) -> list[Path]:
-        call, run = order.call, order.run
+        call = order.call
+        run = order.run
         if call.command:
             return []
         if (python := self._view.pythons.get(call.python)) is None:

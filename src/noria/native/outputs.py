@@ -28,7 +28,8 @@ def split_output(output: bytes) -> tuple[bytes, Folder]:
 
 def spooled(folder: Folder, spool: Path) -> FolderSource:
     """Return the source of a folder whose distinct chunks lie in `spool`, in the order of their first use."""
-    places, offset = {}, 0
+    places = {}
+    offset = 0
     for chunk, size in folder.chunks.items():
         places[chunk] = spool, offset
         offset += size

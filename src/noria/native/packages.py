@@ -58,7 +58,8 @@ class Packages:
             folder.absolute() / one for one in ("wheels", "trees", "new")
         )
         self._bytes_max = bytes_max
-        self._lock, self._installing = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
+        self._installing = threading.Lock()
         self._users: Counter[Path] = Counter()
         for leftover in (self._trees, self._staging):
             shutil.rmtree(leftover, ignore_errors=True)

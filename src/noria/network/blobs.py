@@ -177,7 +177,9 @@ def _close_unused(served: _Served) -> None:
 
 async def _hash_pieces(served: _Served, pieces: range) -> bytes:
     def read() -> bytes:
-        count, file, name = piece_count(served.size, served.name.kind), served.file, served.name
+        count = piece_count(served.size, served.name.kind)
+        file = served.file
+        name = served.name
         return b"".join(leaf(name, index, read_piece(file, name, index), count) for index in pieces)
 
     served.users += 1

@@ -71,9 +71,14 @@ class CardExchange:
         nodes: Callable[[], Sequence[PeerInfo]],
         is_behind: Callable[[], bool],
     ) -> None:
-        self._transport, self._topics, self.table = transport, topics, table
-        self._nodes, self._is_behind = nodes, is_behind
-        self._received, self._pages, self._lookups = RateLimit(RECEIVED), RateLimit(PAGES), RateLimit(LOOKUPS)
+        self._transport = transport
+        self._topics = topics
+        self.table = table
+        self._nodes = nodes
+        self._is_behind = is_behind
+        self._received = RateLimit(RECEIVED)
+        self._pages = RateLimit(PAGES)
+        self._lookups = RateLimit(LOOKUPS)
         self._tasks = BackgroundTasks("cards")
 
     def start(self) -> None:
@@ -131,7 +136,8 @@ class CardExchange:
         asked: set[PeerId] = set()
         was_behind = False
         while True:
-            present, is_behind = [info.peer for info in self._nodes()], self._is_behind()
+            present = [info.peer for info in self._nodes()]
+            is_behind = self._is_behind()
             asked = set() if was_behind and not is_behind else asked.intersection(present)
             was_behind = is_behind
             new = [peer for peer in present if peer not in asked][:ASKED_AT_ONCE]

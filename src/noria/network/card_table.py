@@ -61,8 +61,10 @@ class CardTable:
         unbonded_peer: RegisteredPeer = _no_peer,
     ) -> None:
         self.unbonded_peer = unbonded_peer
-        self.genesis_root, self.registered_peer = genesis_root, registered_peer
-        self.milliseconds, self.capacity = milliseconds, capacity
+        self.genesis_root = genesis_root
+        self.registered_peer = registered_peer
+        self.milliseconds = milliseconds
+        self.capacity = capacity
         self._entries: dict[Address, _Entry] = {}
         self._forwarded = RateLimit(FORWARDED, capacity)
 

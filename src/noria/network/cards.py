@@ -120,7 +120,8 @@ def encode_page_request(first: Address, count: int) -> bytes:
 def decode_page_request(data: bytes) -> tuple[Address, int]:
     """Decode a request for cards, or raise `InvalidMessage`."""
     reader = Reader.open(data, "cards request", max_bytes=PAGE_REQUEST_BYTES_MAX)
-    first, count = Address(reader.fixed("first", ADDRESS_BYTES)), reader.integer("count", 8, least=1)
+    first = Address(reader.fixed("first", ADDRESS_BYTES))
+    count = reader.integer("count", 8, least=1)
     reader.close()
     if count > PAGE_CARDS:
         raise FieldOutOfRange(f"cards request: {count} cards requested, but the limit is {PAGE_CARDS}")

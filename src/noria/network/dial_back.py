@@ -57,7 +57,8 @@ def encode_dial_back(result: DialBack) -> bytes:
 def decode_dial_back(data: bytes, ports: Sequence[int]) -> DialBack:
     """Decode the response to a request for `ports`, or raise `InvalidMessage`."""
     reader = Reader.open(data, "dial-back", max_bytes=DIAL_BACK_BYTES_MAX)
-    address, reached = read_socket(reader), reader.integer("reached", 8)
+    address = read_socket(reader)
+    reached = reader.integer("reached", 8)
     reader.close()
     if reached > 1 or address.scope is None or address.port not in ports:
         raise FieldOutOfRange(f"dial-back: result {reached} for {address} does not answer the request")
@@ -69,7 +70,8 @@ class DialBackServer:
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._per_ip, self._in_total = RateLimit(PER_IP), RateLimit(IN_TOTAL)
+        self._per_ip = RateLimit(PER_IP)
+        self._in_total = RateLimit(IN_TOTAL)
 
     async def answer(self, request: Request) -> bytes:
         """Try the requested ports in order. Raise `Refusal` for a malformed or excess request."""

@@ -46,8 +46,11 @@ async def establish(
     LightError
         If no checkpoint can be trusted. The message names the peers at fault and the remedy.
     """
-    rules, now, findings = follower.rules, follower.wall(), Findings()
-    named, old = list(dict.fromkeys(sources)), known or genesis
+    rules = follower.rules
+    now = follower.wall()
+    findings = Findings()
+    named = list(dict.fromkeys(sources))
+    old = known or genesis
     asked = sorted(dict.fromkeys(peers), key=lambda peer: peer not in named)[:PEERS_MAX]
     if given is not None:
         start = await _fetch(follower, given, genesis, asked, findings)

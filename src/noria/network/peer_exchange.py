@@ -117,8 +117,10 @@ class PeerExchange:
         wanted: int,
         intervals: ExchangeIntervals = INTERVALS,
     ) -> None:
-        self._transport, self._protocol = transport, protocol
-        self._wanted, self._intervals = wanted, intervals
+        self._transport = transport
+        self._protocol = protocol
+        self._wanted = wanted
+        self._intervals = intervals
         self._sources: OrderedDict[PeerId, _Source] = OrderedDict()
         self._tried: OrderedDict[PeerId | SocketAddress, float] = OrderedDict()
         self._dials: list[float] = []

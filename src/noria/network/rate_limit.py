@@ -21,7 +21,8 @@ class RateLimit:
     """
 
     def __init__(self, budget: Budget, keys_max: int = 1_024) -> None:
-        self._budget, self.keys_max = budget, keys_max
+        self._budget = budget
+        self.keys_max = keys_max
         self._buckets: OrderedDict[Hashable, tuple[float, float]] = OrderedDict()
 
     def take(self, key: Hashable = None) -> bool:

@@ -92,7 +92,9 @@ class StepFollower:
     """Fetches and verifies anchors and steps. ``wall`` returns the time in Unix seconds."""
 
     def __init__(self, rules: ChainRules, transport: TransportProtocol, wall: Callable[[], float]) -> None:
-        self.rules, self.wall, self._transport = rules, wall, transport
+        self.rules = rules
+        self.wall = wall
+        self._transport = transport
         self._protocol = steps_protocol(rules.genesis_root).name
 
     async def follow(
@@ -180,7 +182,8 @@ class StepFollower:
             try:
                 await asyncio.to_thread(check_step, self.rules, walk.anchor, goals[-1])
             except Unproven:
-                first, end = walk.anchor.checkpoint.epoch + 1, goals[-1].anchor.checkpoint.epoch
+                first = walk.anchor.checkpoint.epoch + 1
+                end = goals[-1].anchor.checkpoint.epoch
                 nearer = await self._between(walk.peer, first, end)
                 if nearer is None or len(goals) == STEPS_KEPT:
                     raise

@@ -75,7 +75,8 @@ def check_versions() -> CheckResult:
         from noria import _core
     except ImportError as error:
         return CheckResult("versions", "fail", f"the engines cannot be loaded: {error}", "run `make build`")
-    found, missing = [f"Python {python}", f"engines {_core.__version__}"], []
+    found = [f"Python {python}", f"engines {_core.__version__}"]
+    missing = []
     try:
         package = metadata.version("noria")
         found.insert(1, f"noria {package}")
@@ -101,7 +102,8 @@ def check_clock(
     sleep: Callable[[float], None] = time.sleep,
 ) -> CheckResult:
     """Check that the wall clock is plausible and advances at the rate of the monotonic clock."""
-    wall_before, monotonic_before = wall(), monotonic()
+    wall_before = wall()
+    monotonic_before = monotonic()
     if wall_before < RELEASED:
         shown = time.strftime("%Y-%m-%d", time.gmtime(max(0.0, wall_before)))
         return CheckResult("clock", "fail", f"the clock shows {shown}", "set the clock, preferably with NTP")
@@ -198,7 +200,8 @@ def check_processor() -> CheckResult:
     """Check that the processor has the vector instructions for matrix products."""
     from noria import _core
 
-    kernel, machine = _core.gemm_kernel(), platform.machine()
+    kernel = _core.gemm_kernel()
+    machine = platform.machine()
     if kernel == "plain":
         return CheckResult(
             "processor",

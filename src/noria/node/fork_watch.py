@@ -93,7 +93,8 @@ class ForkWatch:
     """
 
     def __init__(self, upgrades: Sequence[Upgrade], wall: Callable[[], float]) -> None:
-        self.upgrades, self._wall = upgrades, wall
+        self.upgrades = upgrades
+        self._wall = wall
         self.locate: Callable[[PeerId], str] = str
         self._peers: dict[PeerId, _Peer] = {}
         self._lines = LineBudget()
@@ -110,7 +111,8 @@ class ForkWatch:
             # Such a release may share the older forks, but it cannot know the newer ones.
             known = [each for each in self.upgrades if _WITHOUT_FORK_ID.issuperset(each.names)]
             reported = fork_id(known, known[-1].seconds if known else now)
-        before, difference = self._peers.pop(peer, None), compare(self.upgrades, reported)
+        before = self._peers.pop(peer, None)
+        difference = compare(self.upgrades, reported)
         if difference is None:
             return
         self._peers[peer] = _Peer(difference, self.locate(peer), now)

@@ -156,12 +156,15 @@ class FullNode:
         progress: Callable[[str], None] = lambda line: None,
         capacity: int | None = None,
     ) -> None:
-        self.config, self.version, self.progress = config, version, progress
+        self.config = config
+        self.version = version
+        self.progress = progress
         self.folder = folder = NodeFolder(config.data_dir)
         self.cache = compiled_folder()
         self.disk = DiskWatch([folder.path, folder.engine, folder.jobs, folder.work, folder.oracle])
         self.miner = self.market = self.jury = self.enclave = self.oracle = None
-        self.registry_duty, self._capacity = None, capacity
+        self.registry_duty = None
+        self._capacity = capacity
         self.native_problem = ""
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
@@ -278,7 +281,8 @@ class FullNode:
 
     async def _start_network(self, engine: Engine, key: BlsSecretKey | None, stack: AsyncExitStack) -> None:
         """Start the transport and connect to peers. Each service registers its own request handlers later."""
-        config, parameters = self.config, self.spec.parameters
+        config = self.config
+        parameters = self.spec.parameters
         genesis = engine.header(engine.genesis_hash)
         assert genesis is not None
         genesis_root = chain_rules(self.spec, genesis, BLS).genesis_root
@@ -325,7 +329,8 @@ class FullNode:
         self, engine: Engine, missing: Sequence[ProgramId], stack: AsyncExitStack
     ) -> None:
         """Get a state and the pinned programs, and make sure that no other node has the miner's key."""
-        guard, is_new = self.discovery.guard, not engine.head.number
+        guard = self.discovery.guard
+        is_new = not engine.head.number
         await guard.check()
         await prepare_stores(self, engine)
         self.execution = await stack.enter_async_context(ExecutionChain(engine, self.spec))
@@ -341,7 +346,8 @@ class FullNode:
 
     async def _share_programs(self, missing: Sequence[ProgramId], stack: AsyncExitStack) -> None:
         """Serve the local pinned programs and a miner's models, and fetch the missing programs."""
-        files, models = ProgramFiles(self.programs), ModelStore(self.config.models)
+        files = ProgramFiles(self.programs)
+        models = ModelStore(self.config.models)
         server = BlobServer(ModelFiles(models, others=files) if self.config.takes_jobs else files)
         self.transport.serve(BLOBS.name, server.answer)
         stack.callback(server.close)
@@ -470,7 +476,9 @@ class FullNode:
             )
 
     def _miner(self, key: BlsSecretKey, work: WorkArchive | None) -> ValidatorDuties:
-        config, chain, address = self.config, self.chain, self.miner_address
+        config = self.config
+        chain = self.chain
+        address = self.miner_address
         # Without a signing record, earlier signatures are unknown, so skip the current slot and epoch.
         new_from = first_unsigned(chain)
         protection = SlashingProtection(
@@ -533,13 +541,18 @@ class FullNode:
         If all peers that are ahead are in backoff, wait for one backoff period: they may be the only source.
         """
         loop = asyncio.get_running_loop()
-        height, until, may_extend = -1, 0.0, True
+        height = -1
+        until = 0.0
+        may_extend = True
         while not self.sync.peers or self.sync.is_far_behind:
             now = loop.time()
             if self.chain.head.node.height != height:
-                height, until, may_extend = self.chain.head.node.height, now + idle_seconds, True
+                height = self.chain.head.node.height
+                until = now + idle_seconds
+                may_extend = True
             if may_extend and self.sync.is_backing_off:
-                until, may_extend = now + BACKOFF_SECONDS + STATUS_SECONDS + idle_seconds, False
+                until = now + BACKOFF_SECONDS + STATUS_SECONDS + idle_seconds
+                may_extend = False
             if now >= until:
                 return
             await asyncio.sleep(POLL_SECONDS)

@@ -59,8 +59,10 @@ class Gossip:
     def __init__(
         self, transport: TransportProtocol, topics: Topics, chain: ConsensusChain, operations: OperationPool
     ) -> None:
-        self._transport, self._topics = transport, topics
-        self._chain, self._operations = chain, operations
+        self._transport = transport
+        self._topics = topics
+        self._chain = chain
+        self._operations = operations
         self._received: OrderedDict[bytes, None] = OrderedDict()
         self._tasks = BackgroundTasks("gossip")
         self._lines = LineBudget()

@@ -32,7 +32,8 @@ class NodeCollector(Collector):
 
     def _chain(self) -> Iterator[Metric]:
         chain = self._node.chain
-        at, sync = chain.status, self._node.sync
+        at = chain.status
+        sync = self._node.sync
         yield _gauge("slot", "Slot by the clock.", at.slot)
         yield _gauge("epoch", "Epoch by the clock.", at.epoch)
         yield _gauge("head_slot", "Slot of the head.", at.head_slot)

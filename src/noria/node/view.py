@@ -46,7 +46,8 @@ class NodeView:
 
     def status(self) -> dict[str, Any]:
         """Return the node's identity, head, checkpoints, sync state and miner activity."""
-        node, at = self._node, self._node.chain.status
+        node = self._node
+        at = self._node.chain.status
         lag = max(0, at.epoch - at.finalised.epoch)
         stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
         storage = self.storage_problems()
@@ -106,7 +107,8 @@ class NodeView:
 
     def storage_problems(self) -> list[str]:
         """Return what keeps the node from using its files, with the remedy and the resulting lag."""
-        node, at = self._node, self._node.chain.status
+        node = self._node
+        at = self._node.chain.status
         if node.disk.problem:
             found = [f"{node.disk.problem}; the node then continues by itself"]
         else:
@@ -346,7 +348,8 @@ class NodeView:
         stored = chain.store.block(Hash32(name)) or chain.store.by_payload(Hash32(name))
         if stored is None:
             return None
-        body, state = chain.block_by_root(stored.root), chain.certificate_state(stored.root)
+        body = chain.block_by_root(stored.root)
+        state = chain.certificate_state(stored.root)
         return None if body is None or state is None else (stored, decode_block(body.block), state)
 
     # ------------------------------------------------------------ for servers
@@ -370,7 +373,8 @@ class NodeView:
 
     def health(self) -> tuple[bool, dict[str, Any]]:
         """Return whether the node is healthy, and a report that lists its problems."""
-        node, at = self._node, self._node.chain.status
+        node = self._node
+        at = self._node.chain.status
         parameters = node.chain.rules.parameters
         problems = self.storage_problems()
         if node.sync.goal > at.head_height + BEHIND_MAX:

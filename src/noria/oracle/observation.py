@@ -52,7 +52,8 @@ def error_value(reason: bytes) -> int:
 
 def within_spread(values: Sequence[int], spread: int) -> bool:
     """Return whether values agree: numbers within `spread` basis points or one unit, and hashes exactly."""
-    low, high = min(values), max(values)
+    low = min(values)
+    high = max(values)
     if not (is_number(low) and is_number(high)):
         return low == high
     return high - low <= max(1, min(abs(low), abs(high)) * spread // BASIS_POINTS)
@@ -92,7 +93,8 @@ class SignedObservation:
             raise InvalidReport(f"a signature has 64 bytes, not {len(self.signature)}")
         parity, s = divmod(int.from_bytes(self.signature[32:]), 2**255)
         if s > _CURVE_ORDER // 2:  # The EVM accepts both forms, but `recover_address` only the low one.
-            parity, s = 1 - parity, _CURVE_ORDER - s
+            parity = 1 - parity
+            s = _CURVE_ORDER - s
         try:
             return recover_address(digest, self.signature[:32] + s.to_bytes(32) + bytes([parity]))
         except InvalidKey:
@@ -150,7 +152,8 @@ class Report:
         self, genesis_root: Hash32, question: Hash32, signers: Sequence[Address], spread: int = DEFAULT_SPREAD
     ) -> tuple[Address, ...]:
         """Check quorum, order, spread and signatures; return the signers or raise `InvalidReport`."""
-        values, needed = [each.value for each in self.observations], quorum(len(signers))
+        values = [each.value for each in self.observations]
+        needed = quorum(len(signers))
         if not len(values) == len(self.positions) == needed:
             raise InvalidReport(f"the report has {len(values)} observations instead of {needed}")
         if len(set(self.positions) & set(range(len(signers)))) != needed:

@@ -151,7 +151,9 @@ async def replay(
 async def _evaluate(
     record: Record, replies: Sequence[Page | FetchError | None], sandbox: FunctionSandbox
 ) -> Reading:
-    source, data, fuel = record.source, record.encode(), 0
+    source = record.source
+    data = record.encode()
+    fuel = 0
     found, problems = _page_values(source, replies)
     try:
         source.urls(record.args, record.time)
@@ -162,7 +164,8 @@ async def _evaluate(
     else:
         limit = fuel_limit(source, record.pages)
         outcome = await sandbox.run(data, limit)
-        (value, more), fuel = unit_result(outcome, source, limit), outcome.fuel
+        value, more = unit_result(outcome, source, limit)
+        fuel = outcome.fuel
     if isinstance(value, int):
         return Reading(value, None, None, data, record.pages, "", problems, more, fuel)
     if isinstance(value, bytes):
@@ -203,7 +206,8 @@ def _page_values(
     source: SourceDocument, replies: Sequence[Page | FetchError | None]
 ) -> tuple[list[Fraction | bytes], tuple[str, ...]]:
     """Return the values that the paths find, and each page's problem."""
-    found, problems = [], [""] * len(replies)
+    found = []
+    problems = [""] * len(replies)
     for index, (rule, reply) in enumerate(zip(source.pages, replies, strict=True)):
         if not isinstance(reply, Page):
             problems[index] = str(reply or "it was not fetched")

@@ -89,8 +89,10 @@ class FunctionSandbox:
         models: Path | None = None,
         is_timed: bool = False,
     ) -> None:
-        self._install, self._is_timed = install, is_timed
-        self._programs, self._models = dict(programs or {}), ModelStore(models)
+        self._install = install
+        self._is_timed = is_timed
+        self._programs = dict(programs or {})
+        self._models = ModelStore(models)
         self._open = lru_cache(maxsize=MODELS_KEPT)(LanguageModel.open)
         self._pool = WorkerPool(
             workers, cache=compiled_folder(), queue_limit=QUEUE_UNITS, wall_seconds=WALL_SECONDS

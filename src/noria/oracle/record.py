@@ -68,7 +68,8 @@ class Record:
         """Return the parsed document and arguments, so that the unit need not carry their parsers."""
         if not self.urls():
             return None
-        source, arguments = self.source, decode_arguments(self.args)
+        source = self.source
+        arguments = decode_arguments(self.args)
         paths = tuple(page.steps for page in source.pages)
         return source.scale, source.need, paths, source.function, arguments, source.url_arguments
 

@@ -113,7 +113,8 @@ class FeedTerms:
 
     def is_due(self, time: int, value: int, last_time: int, last_value: int, gap_seconds: int = 0) -> bool:
         """Return whether the heartbeat or the deviation calls for a report. `last_time` is 0 at first."""
-        waited, change = time - last_time, abs(value - last_value)
+        waited = time - last_time
+        change = abs(value - last_value)
         deviates = change > 0 and change * BASIS_POINTS >= self.deviation * abs(last_value)
         return waited >= max(gap_seconds, 1) and (not last_time or waited >= self.heartbeat or deviates)
 

@@ -56,7 +56,8 @@ async def relay_value(main: ChainAccess, source: Hash32) -> Wei:
 
 async def letter_cost(main: ChainAccess, letter: Letter) -> Wei:
     """Return the least reward for which a courier claims and delivers a letter from a child."""
-    base_fee, size = (await main.head()).base_fee, len(letter.encode())
+    base_fee = (await main.head()).base_fee
+    size = len(letter.encode())
     gas = (
         CARRYING_GAS + _GAS_PER_BYTE * size + (TOKEN_GAS if letter.kind == LetterKind.TOKENS else letter.gas)
     )

@@ -100,7 +100,8 @@ class Debt:
     chain: int
 
     def __str__(self) -> str:
-        who, child = checksum_address(self.who), f" --child {self.chain}" if self.chain else ""
+        who = checksum_address(self.who)
+        child = f" --child {self.chain}" if self.chain else ""
         return (
             f"Portal keeps {exact_amount(self.amount)} on {chain_name(self.chain)} that {who} refused: "
             f"`noria child collect --account {who}{child}` pays it"
@@ -186,8 +187,10 @@ class Status:
 
     def fields(self) -> dict[str, Any]:
         """Return the status as JSON. What is unknown or does not apply is None."""
-        request, letter = self.request, self.letter
-        answer, tokens = letter and letter.answer, letter and letter.tokens
+        request = self.request
+        letter = self.letter
+        answer = letter and letter.answer
+        tokens = letter and letter.tokens
         sent = None if self.kind == "request" else letter
         sender = request.requester if request else letter and (letter.sender if sent else letter.recipient)
         return {

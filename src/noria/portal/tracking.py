@@ -68,7 +68,10 @@ class _Search:
         since: Mapping[int, int],
         trails: dict[int, Trail],
     ) -> None:
-        self._id, self._chains, self._main, self._trails = id, chains, chains[MAIN], trails
+        self._id = id
+        self._chains = chains
+        self._main = chains[MAIN]
+        self._trails = trails
         self._first = since.get(MAIN, 0)
         self._status = Status(id=id)
         self._arrivals: list[Step] = []
@@ -201,7 +204,8 @@ class _Search:
 
     async def _without_beginning(self, step: Step) -> Status:
         """Describe a letter whose first chain was not read."""
-        event, home = step.event, None
+        event = step.event
+        home = None
         if isinstance(event, Forwarded) and (
             entry := await find_entry(self._main, event.child, event.hash, step.log.block_number)
         ):
@@ -235,7 +239,8 @@ class _Search:
             status = await self._delivery(letter)
             return await self._checked(letter, status) if found.state == LetterState.WAITING else status
         if found.state == LetterState.WAITING:
-            base_fee, size = (await self._main.head()).base_fee, len(letter.encode())
+            base_fee = (await self._main.head()).base_fee
+            size = len(letter.encode())
             value = 2 * await costs.entry_price(self._main, letter.target, size, base_fee)
             place = "it is answered" if letter.answer else "it is on the main chain"
             reason = f"{place}, but nobody has forwarded it to child {letter.target} yet"
@@ -291,7 +296,8 @@ class _Search:
             return self._at(
                 Stage.NOT_CLAIMED, "its batch is final, but nobody has claimed it yet", Action.CLAIM
             )
-        head, end = await self._main.head(), window_end(await hub.read_parameters(self._main), batch)
+        head = await self._main.head()
+        end = window_end(await hub.read_parameters(self._main), batch)
         if await hub.read_open_challenges(self._main, batch.hash):
             return self._at(Stage.IN_WINDOW, f"its batch {batch.n} is challenged, and must be proven")
         if end.has_passed(head):
@@ -303,7 +309,8 @@ class _Search:
     async def _inbox(self, letter: Letter, queued: Step | None) -> Status:
         child = letter.target
         self._note(chain=child)
-        access, state = self._chains.get(child), await hub.read_child(self._main, child)
+        access = self._chains.get(child)
+        state = await hub.read_child(self._main, child)
         if access and (await views.read_status(access, letter.source, letter.hash)).state:
             return await self._delivery(letter)
         entry = await find_entry(self._main, child, letter.hash, queued.log.block_number) if queued else None
@@ -318,7 +325,8 @@ class _Search:
 
     async def _delivery(self, letter: Letter) -> Status:
         """Describe a letter that is on its target chain."""
-        chain, trail = letter.target, self._trails[letter.target]
+        chain = letter.target
+        trail = self._trails[letter.target]
         state = (await views.read_status(self._chains[chain], letter.source, letter.hash)).state
         self._note(chain=chain)
         if state <= LetterState.WAITING:

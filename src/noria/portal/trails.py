@@ -24,7 +24,10 @@ class Trail:
     """The events of one chain with an id or a letter's hash, read backwards only as far as necessary."""
 
     def __init__(self, access: ChainAccess, chain: int, key: Hash32, first: int, head: int) -> None:
-        self._access, self._chain, self._topics, self._head = access, chain, [None, [key]], head
+        self._access = access
+        self._chain = chain
+        self._topics = [None, [key]]
+        self._head = head
         self._older = pages(access, PORTAL, self._topics, first, head)
         self.steps: list[Step] = []
 

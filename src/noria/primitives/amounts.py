@@ -70,7 +70,9 @@ def parse_amount(text: str, *, default_unit: Unit | None = None) -> Wei:
     if match is None:
         shown = ascii(text[:40]) + ("..." if len(text) > 40 else "")
         raise MalformedAmount(f"{shown} is not an amount; write one like '1.5 NOR', '20 gwei' or '7 wei'")
-    whole, fraction, name = match[1], match[2] or "", match[3]
+    whole = match[1]
+    fraction = match[2] or ""
+    name = match[3]
     unit = _UNITS.get(name.lower()) if name else default_unit
     if unit is None:
         raise UnknownUnit(f"{text!r} needs one of the units NOR, gwei or wei")

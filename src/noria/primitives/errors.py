@@ -16,7 +16,8 @@ class SettingError(Exception):
 
     def __init__(self, setting: str, problem: str) -> None:
         super().__init__(f"{setting}{self.separator}{problem}")
-        self.setting, self.problem = setting, problem
+        self.setting = setting
+        self.problem = problem
 
     def __reduce__(self) -> tuple[type[Self], tuple[str, str]]:
         return type(self), (self.setting, self.problem)

@@ -73,7 +73,9 @@ class _TimedReader(io.RawIOBase):
     """Reads until a deadline. A socket's own timeout starts again with every byte."""
 
     def __init__(self, source: socket.socket, deadline: float) -> None:
-        self._socket, self._file, self._deadline = source, source.makefile("rb", buffering=0), deadline
+        self._socket = source
+        self._file = source.makefile("rb", buffering=0)
+        self._deadline = deadline
 
     def readable(self) -> bool:
         return True

@@ -52,5 +52,6 @@ class LineBudget:
             known.left_out += 1
             return None
         known.lines -= 1
-        left_out, known.left_out = known.left_out, 0
+        left_out = known.left_out
+        known.left_out = 0
         return left_out

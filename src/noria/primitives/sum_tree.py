@@ -202,7 +202,8 @@ class SumTree:
             raise OffsetOutOfRange(
                 f"weight offset {weight_offset} is not in [0, {self.root.weight}), the tree's weight"
             )
-        position, rest = 0, weight_offset
+        position = 0
+        rest = weight_offset
         for level in reversed(self._levels[:-1]):
             position *= 2
             start = position * NODE_BYTES
@@ -228,7 +229,8 @@ def join(left: SumNode, right: SumNode) -> SumNode:
     SumOverflow
         If a sum does not fit 64 bits.
     """
-    fuel, weight = left.fuel + right.fuel, left.weight + right.weight
+    fuel = left.fuel + right.fuel
+    weight = left.weight + right.weight
     if fuel > UINT64_MAX or weight > UINT64_MAX:
         raise SumOverflow(f"a node's sums fuel {fuel}, weight {weight} do not fit 64 bits")
     return SumNode(node_hash(left, right), fuel, weight)
@@ -259,7 +261,8 @@ def path_length(position: int, count: int) -> int:
     length = 0
     while count > 1:
         length += position ^ 1 < count
-        position, count = position >> 1, (count + 1) >> 1
+        position = position >> 1
+        count = (count + 1) >> 1
     return length
 
 
@@ -291,7 +294,9 @@ def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) 
         raise WrongPathLength(
             f"position {position} of {count} has a path of {expected} nodes, not {len(siblings)}"
         )
-    node, fuel_before, weight_before = leaf, 0, 0
+    node = leaf
+    fuel_before = 0
+    weight_before = 0
     rest = iter(siblings)
     while count > 1:
         if position & 1:
@@ -301,7 +306,8 @@ def fold(leaf: SumNode, siblings: Sequence[SumNode], position: int, count: int) 
             node = join(sibling, node)
         elif position + 1 < count:
             node = join(node, next(rest))
-        position, count = position >> 1, (count + 1) >> 1
+        position = position >> 1
+        count = (count + 1) >> 1
     return FoldedPath(node, fuel_before, weight_before)
 
 

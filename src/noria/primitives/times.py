@@ -12,7 +12,8 @@ _UNITS: Final = ((DAY_SECONDS, "d"), (3600, "h"), (60, "min"), (1, "s"))
 
 def format_duration(seconds: float) -> str:
     """Format a duration in its two largest units, such as ``3 h 12 min``."""
-    left, parts = max(math.ceil(seconds), 0), list[tuple[int, str]]()
+    left = max(math.ceil(seconds), 0)
+    parts = list[tuple[int, str]]()
     for size, unit in _UNITS:
         count, left = divmod(left, size)
         if count or parts:

@@ -70,18 +70,25 @@ class Services:
     """The node behind `backend`, and the server components that all methods share."""
 
     def __init__(self, backend: Backend, config: RpcConfig, registry: Registry) -> None:
-        chain, is_dev = backend.chain, backend.accounts is not None
-        self.config, self.registry = config, registry
-        self.chain, self.engine = chain, chain.engine
-        self.version, self.accounts, self.name = backend.version, backend.accounts, backend.name
-        self.consensus, self.child = backend.consensus, backend.child
+        chain = backend.chain
+        is_dev = backend.accounts is not None
+        self.config = config
+        self.registry = registry
+        self.chain = chain
+        self.engine = chain.engine
+        self.version = backend.version
+        self.accounts = backend.accounts
+        self.name = backend.name
+        self.consensus = backend.consensus
+        self.child = backend.child
         self.finality: FinalityTags = backend.finality or backend.consensus or HeadIsFinal(chain)
         self.explorer = None if backend.consensus is None else backend.consensus.explorer
         self.dev = DevState(backend.dev_node) if is_dev else None
         self.dev_chain = chain if is_dev and isinstance(chain, DevChain) else None
         self.workers = Workers(config.workers, config.max_waiting_jobs)
         self.inline = InlineCalls(self.workers, lambda: is_dev and chain.engine.is_fork)
-        self.feed, self.filters = ChainFeed(chain), Filters(config)
+        self.feed = ChainFeed(chain)
+        self.filters = Filters(config)
         self.tip: tuple[bytes, int] | None = None
         """Cache of the suggested tip: (head hash, wei per gas)."""
 

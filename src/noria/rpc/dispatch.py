@@ -200,7 +200,8 @@ class Dispatcher:
     async def _batch(self, items: Sequence[Raw], context: Any) -> bytes | None:
         calls = [self._prepare_item(item, context) for item in items]
         answers: list[bytes] = []
-        size, index = 0, 0
+        size = 0
+        index = 0
         yield_at = time.monotonic() + _TURN_SECONDS
         try:
             async with time_limit(self.request_seconds):

@@ -42,8 +42,10 @@ class Filters:
     """All filters of a server, within the limits of `config`."""
 
     def __init__(self, config: RpcConfig) -> None:
-        self._max_per_owner, self._max_total = config.max_filters, config.max_total_filters
-        self._idle_seconds, self._now = config.filter_idle_seconds, time.monotonic
+        self._max_per_owner = config.max_filters
+        self._max_total = config.max_total_filters
+        self._idle_seconds = config.filter_idle_seconds
+        self._now = time.monotonic
         self._filters: dict[str, _Filter] = {}
 
     def __len__(self) -> int:
@@ -111,7 +113,8 @@ class Filters:
     ) -> list[Raw]:
         changes = self._unread(name, installed, node.feed.heads)
         found: list[Raw] = []
-        position, size = installed.position, 0
+        position = installed.position
+        size = 0
         cursor: LogCursor | None = installed.cursor
         for change in changes:
             if len(found) >= node.config.max_logs or size >= PAGE_BYTES:
@@ -124,7 +127,8 @@ class Filters:
                 break
             position += 1
         # Advance last, so that the next poll repeats the logs if this one fails.
-        installed.position, installed.cursor = position, cursor or BEGINNING
+        installed.position = position
+        installed.cursor = cursor or BEGINNING
         return found
 
     async def logs(self, node: Services, name: str) -> Raw:

@@ -125,8 +125,10 @@ async def _fee_history(
     context: Context, fork: ForkedState, count: int, newest: BlockRef, percentiles: list[float]
 ) -> Any:
     """Join the upstream node's part of a range to the fork's own blocks."""
-    node, base = context.node, fork.block.number
-    count, last = min(count, node.config.max_fee_history_blocks), node.number_of(newest)
+    node = context.node
+    base = fork.block.number
+    count = min(count, node.config.max_fee_history_blocks)
+    last = node.number_of(newest)
     own = await context.call("eth_feeHistory", min(count, last - base), BlockRef(number=last), percentiles)
     if count <= last - base:
         return own

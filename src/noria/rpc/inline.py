@@ -41,7 +41,8 @@ class InlineCalls:
         self._workers = workers
         self._quick: dict[Hashable, None] = {}
         self._open_from = 0.0
-        self._read_at, self._processor = -math.inf, 0.0
+        self._read_at = -math.inf
+        self._processor = 0.0
 
     def may_run(self, kind: Hashable) -> bool:
         """Return whether a call of this kind runs on the loop now."""

@@ -42,7 +42,8 @@ async def query_logs(node: Services, criteria: LogFilter, *, is_installed: bool 
         matches too much, -32000 for an unknown block.
     """
     topics = list(criteria.topics)
-    limit, fork = node.config.max_logs, node.fork
+    limit = node.config.max_logs
+    fork = node.fork
     if criteria.block_hash is not None:
         header = node.engine.header(criteria.block_hash)
         if fork is not None and (header is None or header.number == fork.block.number):

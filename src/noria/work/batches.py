@@ -319,7 +319,8 @@ def verify(commitment: BatchCommitment, proof: ReceiptProof) -> ReceiptLocation:
     """
     receipt = proof.receipt
     for name in ("genesis_root", "job", "k", "miner"):
-        mine, theirs = getattr(receipt, name), getattr(commitment, name)
+        mine = getattr(receipt, name)
+        theirs = getattr(commitment, name)
         if mine != theirs:
             raise ForeignReceipt(f"the receipt's {name} is {_shown(mine)}, the batch's is {_shown(theirs)}")
     position = receipt.index - commitment.first_index
@@ -359,15 +360,20 @@ def verify_draw(commitment: BatchCommitment, proof: ReceiptProof, weight_offset:
 
 def _leaves(receipts: Sequence[Receipt], first: Receipt) -> Iterator[bytes]:
     """Encode the leaves as `Receipt.leaf` does. Packing the common prefix once halves the time."""
-    genesis_root, job, k, miner = first.genesis_root, first.job, first.k, first.miner
+    genesis_root = first.genesis_root
+    job = first.job
+    k = first.k
+    miner = first.miner
     shared = RECEIPT_PREFIX.pack(RECEIPT_TAG, genesis_root, job.to_bytes(32, "big"), k, miner)
-    own, sums = RECEIPT_SUFFIX.pack, _SUMS.pack
+    own = RECEIPT_SUFFIX.pack
+    sums = _SUMS.pack
     for index, r in enumerate(receipts, first.index):
         if r.index != index:
             raise IndexGap(f"expected index {index}, not {r.index}; indices must be consecutive")
         if r.job != job or r.k != k or r.miner != miner or r.genesis_root != genesis_root:
             raise MixedBatch(f"receipt {index} differs from the first in chain, job, assignment or miner")
-        fuel, weight = r.fuel, r.weight
+        fuel = r.fuel
+        weight = r.weight
         leaf = keccak256(shared + own(index, r.unit_id, r.output_id, r.status, fuel, weight))
         yield leaf + sums(fuel, weight)
 

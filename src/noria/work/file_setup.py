@@ -37,7 +37,8 @@ def with_file_setup(data: bytes) -> bytes:
 def _part(function: bytes, arguments: bytes) -> bytes:
     first = _step_count(function)
     steps, call = container.parse_part(arguments, container.ARGUMENTS_TAG, first)
-    module, home = (container.MODULE, HOME, "<noria>"), first + len(steps)
+    module = (container.MODULE, HOME, "<noria>")
+    home = first + len(steps)
     if module in steps:
         return arguments
     more: list[container.Step] = [module]

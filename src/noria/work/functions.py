@@ -271,7 +271,8 @@ class CapturedFunction:
         if self._guest.is_science:
             return self
         if self._science is None:
-            graph, guest = self._graph, self._guest.with_science()
+            graph = self._graph
+            guest = self._guest.with_science()
             if self.is_incomplete:
                 self._science = self._capture(guest)
             else:
@@ -319,7 +320,8 @@ class CapturedFunction:
         self, arguments: Arguments, buffers: Buffers, earlier: Mapping[str, type] | None = None
     ) -> tuple[bytes, FunctionCapture]:
         """Return an arguments part and its walk, whose class names differ from other `earlier` ones."""
-        (positional, named), count = arguments, len(buffers)
+        positional, named = arguments
+        count = len(buffers)
 
         def walk(guest: GuestModules, hints: WalkHints) -> tuple[FunctionCapture, bytes]:
             while len(buffers) > count:

@@ -45,7 +45,8 @@ def may_return_objects(call: Call, *, is_wide: bool = False) -> bool:
 
     With `is_wide`, it suffices that the call has a class of the user's, or a module beyond the plain ones.
     """
-    head, arguments = call.pieces[0], call.pieces[-1]
+    head = call.pieces[0]
+    arguments = call.pieces[-1]
     if is_wide:
         has_class = not all(map(object_guest.is_standard, call.classes.values()))
         if has_class or results_text() in head or results_text() in arguments:

@@ -75,7 +75,8 @@ def compiled(name: str) -> bytes:
     from noria.work.functions import capture, decode_result
     from noria.work.runtimes import ensure_installed
 
-    runtime, sandbox = ensure_installed("python"), Sandbox(compiled_folder())
+    runtime = ensure_installed("python")
+    sandbox = Sandbox(compiled_folder())
     program = sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
     texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("*.py")}
     text = texts.pop(name)

@@ -63,12 +63,14 @@ async def read_job_on_chain(
     access: ChainAccess, number: int, rules: MarketRules | None = None
 ) -> JobOnChain | None:
     """Return a job's state, or None if it does not exist. Pass `rules` if they are known already."""
-    job, rules = await read_job(access, number), rules or await read_rules(access)
+    job = await read_job(access, number)
+    rules = rules or await read_rules(access)
     assignments: list[ChainAssignment] = []
     # A block between the reads can move money from the job to an assignment, where it would count twice.
     for _ in range(3):
         if job is not None:
-            before, assignments = job, await read_assignments(access, number)
+            before = job
+            assignments = await read_assignments(access, number)
             if (job := await read_job(access, number)) == before:
                 break
     if job is None:

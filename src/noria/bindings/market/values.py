@@ -230,7 +230,8 @@ class PriceSplit:
 
 def split_price(fuel: int, price: int, royalty: int, fee_basis_points: int) -> PriceSplit:
     """Divide the price of one batch as `Settlement` does: the fee of each part is rounded down."""
-    miner, developer = fuel * price, fuel * royalty
+    miner = fuel * price
+    developer = fuel * royalty
     miner_fee = miner * fee_basis_points // _BASIS_POINTS
     developer_fee = developer * fee_basis_points // _BASIS_POINTS
     return PriceSplit(Wei(miner - miner_fee), Wei(developer - developer_fee), Wei(miner_fee + developer_fee))

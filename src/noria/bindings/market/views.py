@@ -45,7 +45,8 @@ async def read_job(access: ChainAccess, job: int) -> Job | None:
     fields = await read_view(access, JobMarket, "job", job)
     if not (state := fields.pop("state")):
         return None
-    assignments, public = fields.pop("places"), fields.pop("is_public")
+    assignments = fields.pop("places")
+    public = fields.pop("is_public")
     return Job(number=job, state=JobState(state), assignments=assignments, public=public, **fields)
 
 

@@ -108,7 +108,8 @@ def topic_of(kind: type[PortalEvent]) -> Hash32:
 
 def decode_event(log: EventLog) -> PortalEvent | None:
     """Decode a log entry; return None if it is not a well-formed event of `Portal`."""
-    event, fields = Portal.event(log), Portal.decode_log(log)
+    event = Portal.event(log)
+    fields = Portal.decode_log(log)
     if event is None or fields is None:
         return None
     if "letter" in fields:

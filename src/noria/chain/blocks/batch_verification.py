@@ -107,7 +107,10 @@ class BatchVerifier:
         known: SignatureCache,
         threads: Callable[[Callable[[], int]], Awaitable[int]],
     ) -> None:
-        self._rules, self._tree, self._known, self._threads = rules, tree, known, threads
+        self._rules = rules
+        self._tree = tree
+        self._known = known
+        self._threads = threads
         self._queue: deque[ReceivedBlock] = deque()
         self._tip: Hash32 | None = None
         self._checked: _Cursor | None = None
@@ -169,7 +172,8 @@ class BatchVerifier:
 
     def _signed(self, blocks: Sequence[ReceivedBlock]) -> list[Signed]:
         """Return two signatures per block, up to the first block whose key or message is not yet known."""
-        rules, parameters = self._rules, self._rules.parameters
+        rules = self._rules
+        parameters = self._rules.parameters
         at = self._checked
         if at is None or at.root != blocks[0].block.header.parent_root:
             base = self._tree.get(blocks[0].block.header.parent_root)

@@ -151,7 +151,8 @@ class ImportQueue:
 
     def descendants(self, root: Hash32) -> list[ReceivedBlock]:
         """Remove and return the queued descendants of a block."""
-        found, todo = [], [root]
+        found = []
+        todo = [root]
         while todo:
             for received in self.children(todo.pop()):
                 found.append(received)

@@ -70,8 +70,11 @@ class BlockImporter:
         execution: ExecutionChain,
         threads: Executor,
     ) -> None:
-        self._rules, self._tree, self._store = rules, tree, store
-        self._execution, self._threads = execution, threads
+        self._rules = rules
+        self._tree = tree
+        self._store = store
+        self._execution = execution
+        self._threads = threads
 
     async def check(self, received: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
         """Run the checks that a block must pass before the node forwards it."""

@@ -191,7 +191,8 @@ class BlockIntake:
 
     async def _validate(self, received: ReceivedBlock) -> ValidationOutcome | None:
         """Run the checks before forwarding. Return `None` if the block was queued for later."""
-        root, parent = received.root, received.block.header.parent_root
+        root = received.root
+        parent = received.block.header.parent_root
         if root in self._chain.tree:
             return AlreadyKnown()
         if received.block.header.slot <= self._chain.tree.final_slot:

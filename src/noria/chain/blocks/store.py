@@ -128,7 +128,8 @@ class BlockStore:
     def __init__(
         self, path: Path, genesis_root: Hash32, *, durable: bool = True, read_only: bool = False
     ) -> None:
-        self.path, self._durable = path, durable
+        self.path = path
+        self._durable = durable
         self._lock = threading.Lock()
         try:
             if read_only:
@@ -370,11 +371,13 @@ class BlockStore:
 
     def not_final(self) -> Iterator[StoredBlock]:
         """Yield the blocks that are not final, parents first. Reads page by page and sees later writes."""
-        slot, root = -1, Hash32(b"")
+        slot = -1
+        root = Hash32(b"")
         where = "WHERE final = 0 AND (slot, root) > (?, ?) ORDER BY slot, root LIMIT ?"
         while part := self._many(where, (slot, root, RANGE_MAX)):
             yield from part
-            slot, root = part[-1].slot, part[-1].root
+            slot = part[-1].slot
+            root = part[-1].root
 
     def final_range(self, first_height: int, count: int) -> list[StoredBlock]:
         """Return up to ``count`` final blocks (at most `RANGE_MAX`) in order, starting at a height."""

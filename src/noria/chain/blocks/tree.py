@@ -114,7 +114,10 @@ class BlockTree:
         store: BlockStore,
         contracts: Callable[[Hash32], ContractView],
     ) -> None:
-        self._rules, self._grants, self._store, self._contracts = rules, grants, store, contracts
+        self._rules = rules
+        self._grants = grants
+        self._store = store
+        self._contracts = contracts
         root = rules.genesis_root
         randomness, finality = genesis_states(root)
         state = BlockState(root, 0, 0, genesis, randomness, finality)
@@ -265,7 +268,8 @@ class BlockTree:
         if payload_hash is None:
             return None
         try:
-            state, wages = self._contracts(payload_hash), self._rules.snapshot_has_wages(epoch)
+            state = self._contracts(payload_hash)
+            wages = self._rules.snapshot_has_wages(epoch)
             return take_snapshot(self._rules.parameters, state, self._grants, epoch, wages=wages)
         except HistoryRemoved:
             return None

@@ -79,7 +79,8 @@ class ChildChain:
         except BaseException:
             self.close()
             raise
-        self.number, self.url = session.child.number, session.child.url
+        self.number = session.child.number
+        self.url = session.child.url
         self.chain_id = session.replica.engine.chain_id
         self.wallet = ChildWallet(self._thread, session)
 
@@ -164,7 +165,9 @@ class ChildChain:
         allow_contract: bool = False,
     ) -> Hash32:
         """Move money to the child, wait until it is credited, and return the main chain's transaction."""
-        session, wei, to = self._session, _wei(amount), self._recipient(recipient)
+        session = self._session
+        wei = _wei(amount)
+        to = self._recipient(recipient)
         sent = self._thread.run(lambda: deposits.deposit(session, wei, to, allow_contract=allow_contract))
         if wait:
             self._thread.run(lambda: deposits.await_deposit(session, sent))
@@ -181,7 +184,8 @@ class ChildChain:
         max_fee: Amount = MAX_FEE_WEI,
     ) -> Withdrawal:
         """Start a withdrawal to the main chain, or to the child `to`. `force` bypasses the operator."""
-        session, reference = self._session, to.number if isinstance(to, ChildChain) else to
+        session = self._session
+        reference = to.number if isinstance(to, ChildChain) else to
         if isinstance(to, ChildChain) and to._session.child.parent != session.child.parent:
             raise UnknownChild("`to` is a child of another main chain: money cannot move there")
         sent = self._thread.run(
@@ -264,7 +268,9 @@ class ChildWallet:
     """An account on a child, as the operator reports it. `address` is the same on every chain."""
 
     def __init__(self, thread: LoopThread, session: Session) -> None:
-        self._thread, self._key, self._child = thread, session.key, session.child
+        self._thread = thread
+        self._key = session.key
+        self._child = session.child
         self._chain_id = session.replica.engine.chain_id
         self.address = checksum_address(session.key.address)
 
@@ -281,7 +287,9 @@ class ChildWallet:
         self, to: str | bytes, amount: Amount = 0, *, data: bytes = b"", max_fee: Amount = MAX_FEE_WEI
     ) -> TransactionResult:
         """Pay an account or call a contract, and return the operator's receipt."""
-        address, wei, limit = _address(to), _wei(amount), _wei(max_fee)
+        address = _address(to)
+        wei = _wei(amount)
+        limit = _wei(max_fee)
 
         async def paid() -> TransactionResult:
             async with reach_operator(self._child, self._chain_id) as operator:
@@ -295,7 +303,9 @@ class Withdrawal:
     """A withdrawal under way. `transaction` is the hash of its transaction on the child."""
 
     def __init__(self, thread: LoopThread, session: Session, sent: withdrawals.Sent) -> None:
-        self._thread, self._session, self._sent = thread, session, sent
+        self._thread = thread
+        self._session = session
+        self._sent = sent
         self.transaction = Hash32(sent.transaction.hash)
 
     def wait(self, timeout: float | None = None) -> claims.Claim:

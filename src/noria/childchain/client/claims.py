@@ -59,7 +59,8 @@ async def claim(session: Session, index: int | None = None, *, wait: bool = Fals
         if has_forced:
             return []
         raise _missing(session, f"no unclaimed withdrawal of {checksum_address(session.key.address)}")
-    claims, refusals = [], []
+    claims = []
+    refusals = []
     for each in indices:
         try:
             claims.append(await _claim(session, each, wait))
@@ -74,7 +75,8 @@ async def claim(session: Session, index: int | None = None, *, wait: bool = Fals
 
 async def advance_claim(session: Session, follower: Follower, index: int) -> Claim | Wait | None:
     """Take the next step towards the payment of a message."""
-    replica, child = session.replica, session.child.number
+    replica = session.replica
+    child = session.child.number
     if (proof := replica.message_proof(index)) is None:
         if replica.message(index) is not None:
             raise ClaimRefused(f"withdrawal {index} has a false outbox root: claim it after the next batch")
@@ -172,7 +174,8 @@ async def _claim(session: Session, index: int, wait: bool) -> Claim:
 
 def _missing(session: Session, what: str) -> ClaimRefused:
     """Explain why the true batches lack a withdrawal that the user expects."""
-    found, leave = f"{session.child.label} has {what} in its batches", session.command("leave")
+    found = f"{session.child.label} has {what} in its batches"
+    leave = session.command("leave")
     if session.holdings.waiting():
         return ClaimRefused(f"{found}, but a forced transaction waits in its inbox: add --wait")
     if session.replica.fault is not None or session.history.operator is None:

@@ -21,7 +21,8 @@ from noria.primitives.types import Address, Hash32
 
 async def deposit(session: Session, amount: int, to: Address, *, allow_contract: bool = False) -> Hash32:
     """Put money into the child's inbox and return the main chain's transaction, or raise `DepositRefused`."""
-    replica, label = session.replica, session.child.label
+    replica = session.replica
+    label = session.child.label
     if amount <= 0:
         raise DepositRefused("the amount is zero: deposit at least 1 wei")
     state = await check_deposit(session, to, allow_contract)
@@ -31,7 +32,8 @@ async def deposit(session: Session, amount: int, to: Address, *, allow_contract:
             f"{exact_amount(amount)} is above the cap of {label}: at most {exact_amount(room)} can still "
             "be deposited"
         )
-    child, action = session.child.number, f"depositing {exact_amount(amount)}"
+    child = session.child.number
+    action = f"depositing {exact_amount(amount)}"
     if (result := await try_free(session, action, deposit_call(child, to), amount)) is None:
         call = deposit_call(child, to, amount)
         result = await pay_entry(session, action, call, await entry_price(session), amount=amount)
@@ -40,7 +42,8 @@ async def deposit(session: Session, amount: int, to: Address, *, allow_contract:
 
 async def check_deposit(session: Session, to: Address, allow_contract: bool) -> ChildState:
     """Return the child's state, or raise `DepositRefused` if the child or the recipient is unsafe."""
-    replica, label = session.replica, session.child.label
+    replica = session.replica
+    label = session.child.label
     if is_reserved(to) or not any(to):
         raise DepositRefused(f"nobody can spend money at {checksum_address(to)}: choose another recipient")
     await replica.sync()
@@ -65,7 +68,9 @@ async def await_deposit(session: Session, transaction: Hash32) -> int:
 
     Raises `OperatorFailed` if the operator is removed or misses its time.
     """
-    replica, history, seen = session.replica, session.history, session.now()
+    replica = session.replica
+    history = session.history
+    seen = session.now()
 
     async def advance(_: Follower) -> int | Wait:
         nonlocal seen
@@ -79,7 +84,8 @@ async def await_deposit(session: Session, transaction: Hash32) -> int:
         seen = session.now()
         if (outcome := replica.outcome(index)) is not None:
             return outcome.block_number
-        (entry,), block = history.entries(index, index + 1), history.entry_block(index) or 0
+        (entry,) = history.entries(index, index + 1)
+        block = history.entry_block(index) or 0
         terms = replica.terms
         deadline = halt_start(terms, entry.time, block)
         ends = session.end_of(deadline)

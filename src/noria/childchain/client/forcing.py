@@ -37,7 +37,8 @@ def sign_forced(
     session: Session, to: Address, value: int, data: bytes, gas: int | None = None, nonce: int | None = None
 ) -> Transaction:
     """Sign a transaction without a tip. An equal one that waits in the inbox is reused, and so runs once."""
-    holdings, key = session.holdings, session.key
+    holdings = session.holdings
+    key = session.key
     for each in holdings.waiting() if nonce is None else ():
         known = each.transaction
         is_equal = (known.sender, known.to, known.value) == (key.address, to, value)
@@ -144,7 +145,8 @@ async def await_entry(session: Session, follower: Follower, entry: Forced) -> Wa
 
 
 async def _provide_gas_money(session: Session, transaction: Transaction) -> None:
-    signer, value = Address(transaction.sender), transaction.value
+    signer = Address(transaction.sender)
+    value = transaction.value
     is_own = signer == session.key.address
     spendable = (session.holdings if is_own else Holdings(session.replica, signer)).spendable()
     if not value <= spendable < transaction.max_cost <= spendable + GAS_MONEY_WEI:
@@ -166,7 +168,8 @@ def _too_poor(session: Session, spendable: int, value: int, gas_wei: int) -> Chi
 
 
 def _estimate(session: Session, to: Address, value: int, data: bytes) -> int:
-    replica, sender = session.replica, format_data(session.key.address)
+    replica = session.replica
+    sender = format_data(session.key.address)
     request = {"from": sender, "to": format_data(to), "value": hex(value), "data": format_data(data)}
     funded = {sender: {"balance": hex(max(value, session.holdings.spendable()))}}
     gas, result = replica.engine.estimate_gas(

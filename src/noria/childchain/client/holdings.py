@@ -43,10 +43,12 @@ class Holdings:
     """Reads one account's position from a replica, as of the replica's last update."""
 
     def __init__(self, replica: Replica, account: Address) -> None:
-        self._replica, self._account = replica, account
+        self._replica = replica
+        self._account = account
         self._forced: list[Forced] = []
         self._deposits: dict[int, int] = {}
-        self._scanned, self._scanned_hash = 0, replica.history.inbox_hash(0)
+        self._scanned = 0
+        self._scanned_hash = replica.history.inbox_hash(0)
 
     def balance(self) -> Wei:
         """Return the committed balance."""

@@ -60,7 +60,8 @@ async def leave(session: Session) -> Departure:
 
 class _Leaving:
     def __init__(self, session: Session) -> None:
-        self._session, self._holdings = session, session.holdings
+        self._session = session
+        self._holdings = session.holdings
         self._sweeps: list[tuple[int, bytes]] = []
         """Nonce and hash of each withdrawal that this run has forced."""
         self._seen: set[int] = set()
@@ -68,7 +69,8 @@ class _Leaving:
         self._is_sweeping = True
 
     async def advance(self, follower: Follower) -> Departure | Wait | None:
-        session, waiting = self._session, self._holdings.waiting()
+        session = self._session
+        waiting = self._holdings.waiting()
         unclaimed = [each.index for each in self._holdings.unclaimed()]
         # Withdrawals that arrive after the last sweep must not keep the account waiting for ever.
         if self._is_sweeping:
@@ -100,11 +102,14 @@ class _Leaving:
         return sum(self._holdings.committed(each) is not None for _, each in set(self._sweeps))
 
     async def _sweep(self) -> None:
-        session, room, reason = self._session, None, "the main chain dropped it"
+        session = self._session
+        room = None
+        reason = "the main chain dropped it"
         if forced := self._holdings.forced():
             outcome = session.replica.outcome(forced[-1].index)
             if outcome is not None and outcome.left_out is not None:
-                room, reason = MAX_ROOM if outcome.left_out == "room" else None, outcome.reason
+                room = MAX_ROOM if outcome.left_out == "room" else None
+                reason = outcome.reason
                 session.report(Step("the last forced transaction was left out", reason))
         # An operator can use up a nonce only with a transaction that this account has signed, so retries end.
         nonce = self._holdings.next_nonce()
@@ -120,7 +125,8 @@ class _Leaving:
         self._sweeps.append((nonce, transaction.hash))
 
     def _own_challenge(self) -> Wait | None:
-        session, history = self._session, self._session.history
+        session = self._session
+        history = self._session.history
         for challenge in history.each_open_challenge():
             if challenge.challenger == session.key.address:
                 ends = session.end_of(answer_end(history.terms, challenge))

@@ -128,7 +128,8 @@ async def submit(
     operator: RpcAccess, transaction: Transaction, sign: Signing | None = None
 ) -> TransactionResult:
     """Send as `send_payment` does, and return the operator's receipt, which only its word supports."""
-    caution, backoff = repeat_caution(transaction), Backoff(0.002, POLL_SECONDS_MAX)
+    caution = repeat_caution(transaction)
+    backoff = Backoff(0.002, POLL_SECONDS_MAX)
     try:
         async with asyncio.timeout(WAIT_SECONDS):
             transaction = await send_payment(operator, transaction, sign)

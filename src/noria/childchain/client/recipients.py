@@ -77,7 +77,9 @@ async def contract_danger(replica: Replica, label: str, to: Address) -> str | No
 
 async def check_child_recipient(session: Session, to: Address) -> None:
     """Raise `UnsafeRecipient` if a deposit could be lost at `to`, unless the user insists."""
-    replica, label, shown = session.replica, session.child.label, checksum_address(to)
+    replica = session.replica
+    label = session.child.label
+    shown = checksum_address(to)
     code = replica.engine.code(replica.safe.hash, to)
     if danger := keyless_danger(to) or await contract_danger(replica, label, to):
         insist(session, danger)

@@ -88,11 +88,16 @@ class Session:
         clock: Callable[[], float] = time.time,
         ask: Callable[[str], bool] | None = None,
     ) -> None:
-        self.replica, self.access, self.history = replica, replica.access, replica.history
-        self.child, self.key, self.report = child, key, report
+        self.replica = replica
+        self.access = replica.access
+        self.history = replica.history
+        self.child = child
+        self.key = key
+        self.report = report
         self.ask = ask
         self.holdings = Holdings(replica, key.address)
-        self._clock, self._ahead_seconds = clock, 0
+        self._clock = clock
+        self._ahead_seconds = 0
         self._sender = parent_sender(self.access, key)
         self._shown: Wait | None = None
         self._failing_since: float | None = None
@@ -184,7 +189,8 @@ class Session:
     def _show(self, wait: Wait) -> None:
         if wait.step == "stopped":
             raise ChildError(f"{self.child.label} cannot pay out: {wait.reason}")
-        shown, terms = self._shown, self.history.terms
+        shown = self._shown
+        terms = self.history.terms
         if wait.ends is None:
             hesitation = min(terms.answer_seconds // HESITATION_SHARE, HESITATION_SECONDS_MAX)
             seconds = hesitation + self._inclusion_seconds()
@@ -195,7 +201,8 @@ class Session:
             or (shown.step, shown.reason) != (wait.step, wait.reason)
             or abs((wait.ends or 0) - (shown.ends or 0)) > DRIFT_SECONDS + seconds // 10
         ):
-            self._shown, self._failing_since = wait, None
+            self._shown = wait
+            self._failing_since = None
             self.report(Step(wait.step, wait.reason, seconds))
 
     def _inclusion_seconds(self) -> int:

@@ -74,14 +74,19 @@ class ChildStatus:
 async def read_status(replica: Replica, child: KnownChild, account: Address, now: float) -> ChildStatus:
     """Update the replica and describe it at the Unix time `now`."""
     await replica.sync()
-    access, history, terms = replica.access, replica.history, replica.terms
-    state, holdings, last = await final_child(access, child), Holdings(replica, account), history.last_batch
+    access = replica.access
+    history = replica.history
+    terms = replica.terms
+    state = await final_child(access, child)
+    holdings = Holdings(replica, account)
+    last = history.last_batch
     present = max(history.head.timestamp, int(now))
 
     def left(wait: Wait | None) -> int:
         return 0 if wait is None else max((wait.ends or 0) - present, 0)
 
-    price, tokens = None, await read_tokens(replica, account)
+    price = None
+    tokens = await read_tokens(replica, account)
     soonest = latest = 0 if last is None else left(batch_wait(history, last.n))
     if state.operator is not None:
         soonest = max(soonest, terms.window_seconds)

@@ -139,7 +139,9 @@ class TokenHoldings:
 async def read_tokens(replica: Replica, account: Address) -> TokenHoldings:
     """Find an account's tokens. All of them came through the inbox, so no operator can hide one."""
     tokens: dict[Address, Token] = {}
-    local, balances, transfers = {}, {}, []
+    local = {}
+    balances = {}
+    transfers = []
 
     def view(contract: Contract, address: Address, name: str, *arguments: object) -> Any:
         request = json.dumps(call_object(None, address, contract.encode(name, *arguments), 0)).encode()
@@ -150,9 +152,12 @@ async def read_tokens(replica: Replica, account: Address) -> TokenHoldings:
             continue
         if (token := tokens.get(sent.main_token)) is None:
             address = view(Portal, Portal.address, "localToken", sent.main_token)
-            symbol, decimals, balance = sent.symbol, sent.decimals, 0
+            symbol = sent.symbol
+            decimals = sent.decimals
+            balance = 0
             if replica.engine.code(replica.safe.hash, address):
-                symbol, decimals = view(ERC20, address, "symbol"), view(ERC20, address, "decimals")
+                symbol = view(ERC20, address, "symbol")
+                decimals = view(ERC20, address, "decimals")
                 balance = view(ERC20, address, "balanceOf", account)
             token = tokens[sent.main_token] = Token.named(sent.main_token, symbol, decimals)
             local[token] = address

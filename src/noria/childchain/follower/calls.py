@@ -37,14 +37,16 @@ class HubCaller:
 
     def __init__(self, replica: Replica, sender: TransactionSender) -> None:
         self.account = sender.address
-        self._replica, self._sender = replica, sender
+        self._replica = replica
+        self._sender = sender
         self._proving = asyncio.Lock()
         self._proof_gas = 0
         """The gas limits of the proofs in flight."""
 
     async def perform(self, action: Action) -> None:
         """Make one call, unless the hub would refuse it."""
-        replica, index = self._replica, action.index
+        replica = self._replica
+        index = action.index
         match action.duty, action.batch:
             case Duty.CHALLENGE, Batch() as batch:
                 deposit = self._deposit()
@@ -80,7 +82,8 @@ class HubCaller:
 
     async def is_worth_collecting(self) -> bool:
         """Return whether the hub owes the account more than it costs to collect."""
-        access, base_fee = self._replica.access, self._replica.history.head.base_fee
+        access = self._replica.access
+        base_fee = self._replica.history.head.base_fee
         owed = await read_owed(access, self.account)
         return owed > 0 and owed > COLLECT_GAS * (base_fee + await access.tip())
 
@@ -116,7 +119,8 @@ class HubCaller:
 
     async def _check_reserve(self, gas: int, value: int = 0) -> None:
         """Refuse to spend the money for one challenge. A thief could provoke such calls before it steals."""
-        access, gas = self._replica.access, gas + self._proof_gas
+        access = self._replica.access
+        gas = gas + self._proof_gas
         price = await self._price()
         reserve = self._deposit() + CALL_GAS * price
         if challenge_deposit(0) <= await access.balance(self.account) < reserve + value + gas * price:

@@ -85,7 +85,8 @@ def challenges(replica: Replica, account: Address) -> Iterator[Action]:
 
 def proofs(replica: Replica, account: Address) -> Iterator[Action]:
     """Yield the proofs for true batches, by deadline. Only the operator is paid in the first half."""
-    safe_count, batch = replica.safe_count, None
+    safe_count = replica.safe_count
+    batch = None
     doomed = replica.unprovable and (replica.unprovable.batch.n, replica.unprovable.index)
     for challenge in replica.history.each_open_challenge():
         if challenge.n > safe_count or (challenge.n, challenge.index) == doomed:

@@ -15,8 +15,11 @@ ANCHOR_AGE_MAX: Final = 4_096
 
 async def next_escape_call(replica: Replica) -> bytes:
     """Return the calldata that adds the first waiting entries to the replica's safe block."""
-    engine, history, parent = replica.engine, replica.history, replica.safe
-    head, last = history.head, history.last_batch
+    engine = replica.engine
+    history = replica.history
+    parent = replica.safe
+    head = history.head
+    last = history.last_batch
     entries = history.next_entries(read_gateway(engine, parent.hash).inbox)
     # A final anchor survives reorganisations. The head's own hash is not in the hub's reach yet.
     number = max(

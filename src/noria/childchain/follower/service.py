@@ -73,7 +73,8 @@ class Follower:
         report: Callable[[str], None] | None = None,
         clock: Callable[[], float] | None = None,
     ) -> None:
-        self.replica, self.duties = replica, duties
+        self.replica = replica
+        self.duties = duties
         self.escape_until: int | None = None
         self.finalize_until: int | None = None
         self._caller = None if sender is None else HubCaller(replica, sender)
@@ -130,7 +131,8 @@ class Follower:
 
     async def close(self) -> None:
         """Stop waiting for the transactions in flight."""
-        tasks, self._running = self._running.values(), {}
+        tasks = self._running.values()
+        self._running = {}
         await stop_tasks(tasks)
 
     async def _step(self) -> None:
@@ -161,7 +163,8 @@ class Follower:
     # ------------------------------------------------------------ choosing
 
     def _start_due(self, caller: HubCaller, collects: bool) -> None:
-        replica, account = self.replica, caller.account
+        replica = self.replica
+        account = caller.account
         seen = Duty.NONE
         queues: tuple[Iterable[Action], ...] = (
             due.challenges(replica, account),

@@ -33,7 +33,8 @@ def batch_wait(history: ParentHistory, n: int) -> Wait | None:
     batch = history.batch(n)
     if batch is None:
         return Wait(f"waiting for batch {n}", "it is not committed, or was removed")
-    step, window = f"waiting for batch {n} to become final", window_end(history.terms, batch)
+    step = f"waiting for batch {n} to become final"
+    window = window_end(history.terms, batch)
     challenge = history.last_open_challenge(n)
     if challenge is not None:
         ends = _ends(history, window, answer_end(history.terms, challenge))
@@ -48,7 +49,8 @@ def entry_wait(replica: Replica, index: int) -> Wait | None:
     history = replica.history
     if replica.outcome(index) is not None:
         return None
-    own, oldest = history.queued_at(index), history.queued_at(history.inbox_taken)
+    own = history.queued_at(index)
+    oldest = history.queued_at(history.inbox_taken)
     if own is None:
         return Wait("waiting for the main chain", f"entry {index} is not in the inbox")
     if replica.fault is not None:
@@ -71,7 +73,8 @@ def entry_wait(replica: Replica, index: int) -> Wait | None:
 
 def message_wait(replica: Replica, index: int) -> Wait | None:
     """Return what keeps a message from being claimed, or None if the hub accepts its proof."""
-    batch, doomed = replica.message_batch(index), replica.unprovable
+    batch = replica.message_batch(index)
+    doomed = replica.unprovable
     if batch is not None:
         if doomed and doomed.batch.n <= batch.n and replica.history.challenge(doomed.batch, doomed.index):
             return _fault_wait(replica, doomed)
@@ -86,7 +89,8 @@ def message_wait(replica: Replica, index: int) -> Wait | None:
 
 
 def _fault_wait(replica: Replica, fault: Fault) -> Wait:
-    history, batch = replica.history, fault.batch
+    history = replica.history
+    batch = fault.batch
     if not replica.can_be_removed(batch):
         return Wait("stopped", f"nobody challenged it in time, but {fault}")
     challenge = history.challenge(batch, fault.index)

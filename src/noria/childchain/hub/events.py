@@ -168,7 +168,8 @@ def child_topic(child: int) -> Hash32:
 
 def decode_event(log: EventLog) -> HubEvent | None:
     """Decode a log entry of the main chain; return None if it is not a well-formed event of the hub."""
-    event, fields = ChainHub.event(log), ChainHub.decode_log(log)
+    event = ChainHub.event(log)
+    fields = ChainHub.decode_log(log)
     if event is None or fields is None:
         return None
     if "batch" in fields:

@@ -80,7 +80,9 @@ class ChildNode:
     """
 
     def __init__(self, config: ChildConfig, replica: Replica, chain: ChildExecution) -> None:
-        self.config, self.replica, self.chain = config, replica, chain
+        self.config = config
+        self.replica = replica
+        self.chain = chain
         self.sender = None if config.key is None else parent_sender(replica.access, config.key)
         self.operator: Operator | None = None
         if config.policy is not None and self.sender is not None:
@@ -95,7 +97,8 @@ class ChildNode:
         self._stepping = asyncio.Lock()
         rpc = config.upstream
         self.upstream = None if rpc is None else Upstream(rpc, chain, self._head, self._stepping)
-        self._safe, self._final = replica.safe, replica.final
+        self._safe = replica.safe
+        self._final = replica.final
 
     def safe(self) -> bytes:
         """Return the hash of the last block that is committed to the main chain."""
@@ -210,7 +213,9 @@ async def _despite_reorganisations(read: Callable[[], Awaitable[None]]) -> None:
 async def _open_replica(access: ParentAccess, child: int, folder: Path, *, operates: bool) -> Replica:
     """Open a replica. An operator's replica never moves the head away from uncommitted blocks."""
     replica = await Replica.open(access, child, folder, trusts_store=operates, growth_bytes=GROWTH_BYTES)
-    engine, set_head, has_forked = replica.engine, replica.adopt, False
+    engine = replica.engine
+    set_head = replica.adopt
+    has_forked = False
 
     async def advance(safe: Header) -> None:
         nonlocal has_forked

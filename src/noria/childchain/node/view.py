@@ -17,8 +17,12 @@ from noria.primitives.hexes import format_data
 
 def status(node: ChildNode) -> dict[str, Any]:
     """Return the result of ``noria_child``."""
-    replica, operator, state = node.replica, node.operator, node.state
-    engine, history, head = replica.engine, replica.history, node.chain.head
+    replica = node.replica
+    operator = node.operator
+    state = node.state
+    engine = replica.engine
+    history = replica.history
+    head = node.chain.head
     return {
         "child": replica.child,
         "chainId": engine.chain_id,
@@ -75,7 +79,8 @@ def message_proof(node: ChildNode, index: int) -> dict[str, Any] | None:
 
 
 def _find_message(node: ChildNode, index: int) -> Message | None:
-    engine, head = node.chain.engine, node.chain.head
+    engine = node.chain.engine
+    head = node.chain.head
 
     def block_at(number: int) -> bytes:
         return engine.canonical_hash(number) or head.hash
@@ -88,7 +93,8 @@ def _find_message(node: ChildNode, index: int) -> Message | None:
 
 def signed_blocks(node: ChildNode, after: bytes) -> list[SignedBlock]:
     """Return the uncommitted blocks after a block, or the first ones if it is not among them."""
-    engine, key = node.chain.engine, node.config.key
+    engine = node.chain.engine
+    key = node.config.key
     if node.operator is None or key is None or not (backlog := node.operator.sequencer.backlog):
         return []
     known = stored_header(engine, after).number if engine.is_canonical(after) else 0

@@ -34,7 +34,8 @@ class Anchor:
         """Parse a header from the main chain's node, or raise `ChainAccessError`."""
         try:
             fields = rlp.decode(header)
-            number, time = fields[_NUMBER_FIELD], fields[_TIME_FIELD]
+            number = fields[_NUMBER_FIELD]
+            time = fields[_TIME_FIELD]
             if isinstance(number, bytes) and isinstance(time, bytes):
                 return cls(header, keccak256(header), *(rlp.bytes_to_integer(x) for x in (number, time)))
         except (rlp.InvalidEncoding, IndexError):
@@ -53,7 +54,8 @@ def anchor_number(history: ParentHistory, force_seconds: int, confirmations: int
 
     With `confirmations`, a letter waits only until so many blocks follow its own.
     """
-    head, last = history.head, history.last_batch
+    head = history.head
+    last = history.last_batch
     number = max(history.final_number, last.anchor if last else 0, head.number - ANCHOR_DEPTH_MAX // 2)
     if confirmations is not None:
         number = max(number, history.last_letter_block(head.number - confirmations) or 0)
@@ -76,7 +78,8 @@ class ParentClock:
 
     def observe(self, head: Head) -> None:
         """Learn from the main chain's head."""
-        previous, self._head = self._head, head
+        previous = self._head
+        self._head = head
         if head.hash != previous.hash:
             lead = max(head.timestamp - int(self._wall()), 0)
             # Each block of a burst is one second later than its parent. That does not move the clock.

@@ -111,7 +111,8 @@ def first_batch(
 
 def batch_of(child: int, n: int, blocks: Sequence[Announced]) -> Batch:
     """Return batch `n`, which consists of these blocks."""
-    first, last = blocks[0], blocks[-1]
+    first = blocks[0]
+    last = blocks[-1]
     return Batch(
         child=child,
         n=n,

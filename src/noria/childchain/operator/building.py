@@ -69,7 +69,8 @@ class Branch:
             parent_gas_price=self.parent_gas_price,
         )
         executed = block.executed
-        hashes, rejected = executed.transaction_hashes, executed.rejected
+        hashes = executed.transaction_hashes
+        rejected = executed.rejected
         self.rejected += rejected
         if hashes or not candidates:
             if self.engine.header(block.header.hash) is None:

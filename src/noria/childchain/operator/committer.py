@@ -58,7 +58,8 @@ class Committer:
     def reap(self) -> None:
         """Forget finished transactions. Call it before a sync, so that the sync sees their effect."""
         if self.sending is not None and self.sending.done():
-            finished, self.sending = self.sending, None
+            finished = self.sending
+            self.sending = None
             finished.result()
 
     def start_due(
@@ -69,9 +70,11 @@ class Committer:
             return
         self.failed_at = None
         if not backlog or not (flush or self._policy.is_due(backlog, now)):
-            self._at_once, self.problem = COMMITS_AT_ONCE, None
+            self._at_once = COMMITS_AT_ONCE
+            self.problem = None
             return
-        history, limits = self._replica.history, self._replica.limits
+        history = self._replica.history
+        limits = self._replica.limits
         head = history.head
         if gas_budget < COMMIT_GAS:
             self.failed_at = head

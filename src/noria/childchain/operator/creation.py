@@ -122,7 +122,8 @@ async def _send(access: CreationAccess, key: PrivateKey, call: bytes, bond: int,
         if await creation_result(access, file) is not None:
             return "the transaction is in a block"
         versions = []
-    base_fee, next_nonce = (await access.head()).base_fee, await access.nonce(key.address)
+    base_fee = (await access.head()).base_fee
+    next_nonce = await access.nonce(key.address)
     if not versions or versions[-1].max_fee_per_gas < base_fee:
         # The hub ignores the random bytes. Without them, two names could share one identical transaction.
         data = call + secrets.token_bytes(8)

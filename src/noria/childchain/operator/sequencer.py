@@ -87,7 +87,8 @@ class Sequencer:
 
     def _work_for_transactions(self) -> int:
         """Return the usable allowance. A child with a rate keeps half of it for inbox entries."""
-        limits, head = self._replica.limits, self._replica.history.head
+        limits = self._replica.limits
+        head = self._replica.history.head
         if not limits.work_per_room:
             return self.work_left
         # The allowance also recovers while an idle development chain has no block that shows it.
@@ -144,7 +145,8 @@ class Sequencer:
         # A new anchor starts a new batch, so a busy child changes it once per commit interval.
         keeps = self.backlog and self._clock.now() - self._anchored_at < self._policy.commit_seconds
         branch = self._branch(self._chain.head, self.backlog[-1].anchor if keeps else self._anchor)
-        branch.is_head, branch.parent_gas_price = True, self.parent_gas_price
+        branch.is_head = True
+        branch.parent_gas_price = self.parent_gas_price
         try:
             return await self._chain.extend(branch, candidates)
         except NoriaError as error:
@@ -160,7 +162,8 @@ class Sequencer:
         Anybody may ask, so this costs the operator at most one commit per anchor and commit interval.
         """
         async with self._lock:
-            head, anchor = self._chain.head, self._anchor
+            head = self._chain.head
+            anchor = self._anchor
             if self.paused or anchor is None or anchor.hash == head.parent_beacon_block_root:
                 return False
             if self._clock.now() - head.timestamp < max(self._policy.commit_seconds, 1):
@@ -175,8 +178,10 @@ class Sequencer:
 
     async def follow_parent(self) -> None:
         """After a sync: forget committed blocks, replace those that the hub would refuse, take entries."""
-        replica, chain = self._replica, self._chain
-        history, safe = replica.history, replica.safe
+        replica = self._replica
+        chain = self._chain
+        history = replica.history
+        safe = replica.safe
         async with self._lock:
             is_on_safe = chain.engine.is_canonical(safe.hash)
             if is_on_safe:
@@ -196,7 +201,8 @@ class Sequencer:
                 await chain.switch_to(branch.tip.hash)
             self._set_backlog(self.backlog[:kept])
             self._append(branch.blocks)
-            self._anchor, self._failure = anchor, None
+            self._anchor = anchor
+            self._failure = None
             self._bytes_max = self._policy.backlog_bytes(anchor, history.head)
         self._work.set()
 
@@ -209,7 +215,8 @@ class Sequencer:
 
     async def _load_backlog(self, safe: Header) -> None:
         blocks = [block for block in self.backlog if block.header.number > safe.number]
-        head, tip = self._chain.head, blocks[-1].header if blocks else safe
+        head = self._chain.head
+        tip = blocks[-1].header if blocks else safe
         if len(blocks) != head.number - safe.number or tip.hash != head.hash:
             blocks = await self._chain.read(replay, self._chain.engine, safe.number, blocks)
         self._set_backlog(blocks)
@@ -228,8 +235,11 @@ class Sequencer:
 
     def _acceptable(self, anchors: dict[bytes, Anchor]) -> tuple[int, str | None]:
         """Return how many uncommitted blocks the hub can still accept, and why not the next one."""
-        history, age_max = self._replica.history, self._replica.limits.lag_seconds
-        head, last, queued = history.head, history.last_batch, history.inbox_count()
+        history = self._replica.history
+        age_max = self._replica.limits.lag_seconds
+        head = history.head
+        last = history.last_batch
+        queued = history.inbox_count()
         oldest_anchor = max(last.anchor if last else 0, head.number - ANCHOR_DEPTH_MAX)
         skipped = self.backlog and history.queued_at(history.inbox_count(self.backlog[0].anchor.number))
         if skipped and force_end(history.terms, *skipped).has_passed(head):
@@ -265,7 +275,8 @@ class Sequencer:
         The mempool would reorder them, and drop a payment that spends an earlier one's money. The old blocks
         stay canonical meanwhile, so a crash loses nothing.
         """
-        engine, count = self._chain.engine, 0
+        engine = self._chain.engine
+        count = 0
         for block_hash in canonical_after(engine, fork_point(engine, base).number):
             branch.add_transactions(engine.transactions(block_hash) or [])
             count += 1

@@ -76,8 +76,10 @@ class Operator:
                 _log.warning("blocks_paused", reason=paused)
 
     async def _operate(self) -> None:
-        access, sequencer = self._replica.access, self.sequencer
-        base_fee, tip = self._replica.history.head.base_fee, await access.tip()
+        access = self._replica.access
+        sequencer = self.sequencer
+        base_fee = self._replica.history.head.base_fee
+        tip = await access.tip()
         self._chain.mempool.min_tip, self.price = self._policy.tips(base_fee + tip)
         sequencer.parent_gas_price = base_fee + tip if self._policy.price is None else 0
         # An operator that spends its last money on commits loses its bond to the next challenge.
@@ -110,6 +112,7 @@ class Operator:
 
         Only a failure after the deadline counts, so an operator that returns from an outage tries first.
         """
-        history, failed_at = self._replica.history, self.committer.failed_at
+        history = self._replica.history
+        failed_at = self.committer.failed_at
         queued = history.queued_at(history.inbox_taken)
         return bool(queued and failed_at and resignation_start(history.terms, *queued).has_passed(failed_at))

@@ -45,11 +45,13 @@ def block_digest(chain_id: int, block_hash: bytes) -> Hash32:
 
 def sign_page(key: PrivateKey, chain_id: int, blocks: Sequence[Announced]) -> list[SignedBlock]:
     """Sign the first blocks that fit into one answer."""
-    page, size = [], 0
+    page = []
+    size = 0
     for block in blocks[:PAGE_BLOCKS]:
         if (size := size + len(block.posted)) > PAGE_BYTES:
             break
-        parent, signature = block.header.parent_hash, key.sign(block_digest(chain_id, block.header.hash))
+        parent = block.header.parent_hash
+        signature = key.sign(block_digest(chain_id, block.header.hash))
         page.append(
             SignedBlock(
                 format_data(parent), block.anchor.number, format_data(block.posted), format_data(signature)
@@ -70,8 +72,10 @@ class FollowerHead:
 
     async def follow_parent(self) -> None:
         """After a sync: drop the uncommitted blocks if the hub can no longer accept them."""
-        replica, engine = self._replica, self._chain.engine
-        previous, self._safe = self._safe, replica.safe
+        replica = self._replica
+        engine = self._chain.engine
+        previous = self._safe
+        self._safe = replica.safe
         if previous.hash != self._safe.hash:
             self._stored = 0
         following = engine.canonical_hash(self._safe.number + 1)
@@ -94,7 +98,8 @@ class FollowerHead:
                 raise FalseAnnouncement(f"an announced block is invalid: {error.args[-1]}") from None
 
     async def _accept(self, signed: SignedBlock) -> None:
-        engine, history = self._chain.engine, self._replica.history
+        engine = self._chain.engine
+        history = self._replica.history
         posted = parse_data(signed.posted, max_bytes=MAX_BATCH_BYTES)
         _, block_hash, time, taken = split_blocks(posted)[0]
         signer = recover_address(block_digest(engine.chain_id, block_hash), parse_data(signed.signature))

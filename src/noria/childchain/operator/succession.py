@@ -74,7 +74,8 @@ async def recover_bond(follower: Follower, sender: TransactionSender, report: Re
     """
     follower.duties &= ~Duty.COLLECT
     replica = follower.replica
-    access, before = replica.access, await read_child(replica.access, replica.child)
+    access = replica.access
+    before = await read_child(replica.access, replica.child)
 
     async def attempt() -> Wait | None:
         if replica.history.operator == sender.address:
@@ -117,7 +118,8 @@ async def _follow_until(
 ) -> None:
     """Step until `attempt` has nothing to wait for."""
     replica = follower.replica
-    history, terms = replica.history, replica.terms
+    history = replica.history
+    terms = replica.terms
     wait: Wait | None = None
     with suppress(TimeoutError):
         async with asyncio.timeout(2 * (terms.window_seconds + terms.answer_seconds) + SPARE_SECONDS):

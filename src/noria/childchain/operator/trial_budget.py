@@ -27,7 +27,8 @@ class TrialBudget:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._gas, self._time = BURST_GAS, clock()
+        self._gas = BURST_GAS
+        self._time = clock()
         self._risks: dict[bytes, int] = {}
 
     def screen(
@@ -35,8 +36,11 @@ class TrialBudget:
     ) -> tuple[list[Transaction], list[Rejection]]:
         """Return the candidates to try now, and those to reject untried, at the main chain's gas `price`."""
         now = self._clock()
-        self._gas, self._time = min(self._gas + int((now - self._time) * GAS_PER_SECOND), BURST_GAS), now
-        tried, rejected, left = [], [], self._gas
+        self._gas = min(self._gas + int((now - self._time) * GAS_PER_SECOND), BURST_GAS)
+        self._time = now
+        tried = []
+        rejected = []
+        left = self._gas
         self._risks = {}
         for each in candidates:
             risk = _risk(each, price)

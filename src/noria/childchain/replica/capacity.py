@@ -54,14 +54,17 @@ class Capacity:
     """
 
     def __init__(self, engine: Engine, history: ParentHistory) -> None:
-        self._engine, self._history = engine, history
+        self._engine = engine
+        self._history = history
         self.warning: str | None = None
         self.max_bytes = math.inf
         self.alarm: Callable[[str], object] = lambda _: None
         self._span_seconds = history.terms.window_seconds / WINDOW_SHARE
-        self._used_bytes, self._time = self._measure(), 0
+        self._used_bytes = self._measure()
+        self._time = 0
         self._recent_bytes = self._batch_seconds = 0.0
-        self._alarmed, self._behind_since = -math.inf, math.inf
+        self._alarmed = -math.inf
+        self._behind_since = math.inf
 
     def count_batch(self, seconds: float) -> None:
         """Record how long a batch took to check."""
@@ -71,10 +74,14 @@ class Capacity:
         """Renew the warning, given the first batch that waits for its check."""
         # Old batches count at the time of their commit, so that catching up does not look like a flood.
         now = max(self._time, unchecked.time if unchecked else self._history.head.timestamp)
-        used, decay = self._measure(), math.exp((self._time - now) / self._span_seconds)
+        used = self._measure()
+        decay = math.exp((self._time - now) / self._span_seconds)
         self._recent_bytes = max(self._recent_bytes * decay + used - self._used_bytes, 0)
-        self._used_bytes, self._time = used, now
-        shortage, delay, clock = self._disk_shortage(), self._delay(unchecked), time.monotonic()
+        self._used_bytes = used
+        self._time = now
+        shortage = self._disk_shortage()
+        delay = self._delay(unchecked)
+        clock = time.monotonic()
         self._behind_since = min(self._behind_since, clock) if delay else math.inf
         cause = shortage or delay
         self.warning = cause and f"this node may miss a false batch: {cause}, or tell users to leave now"
@@ -87,7 +94,8 @@ class Capacity:
         return self._engine.used_bytes() + self._history.path.stat().st_size
 
     def _disk_shortage(self) -> str | None:
-        path, terms = self._history.path, self._history.terms
+        path = self._history.path
+        terms = self._history.terms
         leaving_seconds = 2 * terms.force_seconds + terms.window_seconds + terms.answer_seconds
         needed = SPARE_BYTES + self._recent_bytes * leaving_seconds / self._span_seconds
         if (free := shutil.disk_usage(path.parent).free) >= needed:

@@ -107,8 +107,11 @@ class Replica:
     def __init__(
         self, access: ParentAccess, history: ParentHistory, engine: Engine, trusts_store: bool
     ) -> None:
-        self.access, self.history, self.engine = access, history, engine
-        self.child, self.terms = history.child, history.terms
+        self.access = access
+        self.history = history
+        self.engine = engine
+        self.child = history.child
+        self.terms = history.terms
         self.limits = Limits.of(self.terms)
         self.safe = self.final = self._header(None)
         self.fault: Fault | None = None
@@ -153,7 +156,8 @@ class Replica:
             If the hub cannot be read, the child's genesis is unknown, or the folder cannot be used.
         """
         chain_id = child_chain_id(access.chain_id, child)
-        genesis, limits = await read_genesis(access, child), await read_limits(access, child)
+        genesis = await read_genesis(access, child)
+        limits = await read_limits(access, child)
         try:
             specification = child_engine_json(chain_id, genesis)
         except ValueError as error:
@@ -171,7 +175,8 @@ class Replica:
             history = await ParentHistory.open(access, child, folder / "history.sqlite")
             owned.callback(history.close)
             replica = cls(access, history, engine, trusts_store)
-            replica.limits, replica.capacity.max_bytes = limits, engine.max_bytes
+            replica.limits = limits
+            replica.capacity.max_bytes = engine.max_bytes
             replica._owned = owned.pop_all()
         return replica
 
@@ -317,7 +322,8 @@ class Replica:
             self.fault = None
 
     async def _check_batches(self, progress: Progress | None, limit_seconds: float) -> None:
-        last, deadline = self.history.last_batch, time.monotonic() + limit_seconds
+        last = self.history.last_batch
+        deadline = time.monotonic() + limit_seconds
         while self.fault is None and last and (batch := self.history.batch(self.safe_count + 1)):
             if progress is not None and batch.n % PROGRESS_BATCHES == 0 and batch.n < last.n:
                 progress(f"checking batch {batch.n:,} of {last.n:,}")
@@ -330,13 +336,15 @@ class Replica:
 
     async def _check(self, batch: Batch) -> Fault | None:
         """Execute the next batch. Record it if it is true, otherwise return its fault."""
-        engine, blocks = self.engine, self.history.posted(batch)
+        engine = self.engine
+        blocks = self.history.posted(batch)
         # A wrong anchor would make true blocks look false.
         anchor = await self.anchor(batch.anchor, batch.anchor_hash)
         parent: bytes = batch.before
         if parent != self._header(self._last_check()).hash:
             raise ReplicaError(f"batch {batch.n} does not follow this machine's chain: update Noria")
-        inbox, unprovable = checks.read_gateway(engine, parent).inbox, None
+        inbox = checks.read_gateway(engine, parent).inbox
+        unprovable = None
         rows = [(b"", b"", 0, batch.inbox - inbox)] if blocks is None else split_blocks(blocks)
         for index, (posted, block_hash, _, taken) in enumerate(rows):
             if inbox + taken > self.history.inbox_count():
@@ -356,7 +364,8 @@ class Replica:
             self._record_block(block, batch.first + index, inbox)
             if unprovable is None and not block.is_provable:
                 unprovable = index
-            parent, inbox = block.hash, inbox + taken
+            parent = block.hash
+            inbox = inbox + taken
         state = checks.read_gateway(engine, parent)
         fault = checks.summary_fault(batch, parent, state)
         if fault is not None and not self._is_tolerated(fault):

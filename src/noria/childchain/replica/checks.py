@@ -101,7 +101,8 @@ def recognise(
     The hash alone shows nothing: a thief can post a true hash with other content. Only execution
     checks the declared work, so this is for an operator's own blocks.
     """
-    header, stored = engine.header(block_hash), engine.block_rlp(block_hash)
+    header = engine.header(block_hash)
+    stored = engine.block_rlp(block_hash)
     if header is None or stored is None:
         return None
     try:

@@ -95,7 +95,8 @@ class Terms:
         """Return the arguments of `Lease.open`, if it can succeed."""
         if self.budget is None:
             raise BadArgument(f'{lease.name} is not open yet: add a budget, such as --budget "50 NOR"')
-        budget, allowed = amount_option(self.budget, "--budget"), self.allowed()
+        budget = amount_option(self.budget, "--budget")
+        allowed = self.allowed()
         price = await lease.quote(
             None if self.price is None else amount_option(self.price, "--price"), allowed
         )
@@ -265,7 +266,8 @@ async def _install(
     json_output: bool,
     state: Folder | None = None,
 ) -> None:
-    owner, seconds = await now.owner(), INSTALL_SECONDS + FINALITY_EPOCHS * now.access.facts.epoch_seconds
+    owner = await now.owner()
+    seconds = INSTALL_SECONDS + FINALITY_EPOCHS * now.access.facts.epoch_seconds
     try:
         confirmed = await owner.install(version, chunks, is_static=is_static, seconds=seconds, state=state)
     except StartFailed as log:
@@ -285,7 +287,8 @@ async def _install(
         note("the hosts serve these files already")
     if hidden := await owner.hidden(version, confirmed):
         warn(f"the application has changed these files, so its state hides yours: {', '.join(hidden)}")
-    record, hosts = await now.lease.read(), len(confirmed.head.members)
+    record = await now.lease.read()
+    hosts = len(confirmed.head.members)
     if not (url := await address_of(now.access, record.name)):
         note("this node has no gateway: start one with `noria node --gateway 8088`, or use `noria app get`")
     summary = f"version {update.number}, {'three' if hosts == 3 else 'two'} hosts, {paid_for(record)}"

@@ -38,7 +38,8 @@ def top_up(
 
     Anybody can do this, but a refund goes to the owner.
     """
-    value, key = amount_option(amount, "AMOUNT"), keys.key()
+    value = amount_option(amount, "AMOUNT")
+    key = keys.key()
 
     async def run() -> None:
         async with session(name, node, key, pays=True) as now:
@@ -74,7 +75,8 @@ def backup(
             warn("only one host answers: if the other two had continued without it, their writes are missing")
         with writing(file):
             saved.save(file, key)
-        time, size = saved.certificate.head.time, saved.state.size
+        time = saved.certificate.head.time
+        size = saved.state.size
         text = f"{file} holds {name} as of {format_time(time)}, with {size:,} bytes of state"
         show(json_output, text, file=str(file), time=time, state_bytes=size)
 
@@ -104,7 +106,8 @@ def close(
         async with session(name, node, key, pays=True) as now:
             is_open = (await now.lease.read()).state == State.OPEN
             saved = await now.save_first(force) if is_open else None
-            record, facts = await now.lease.close(), now.access.facts
+            record = await now.lease.close()
+            facts = now.access.facts
             if saved:  # Visitors could still write until the transaction.
                 await now.save_first(True, saved)
             last = record.closing_block + facts.number("close_blocks")

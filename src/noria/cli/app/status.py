@@ -47,7 +47,8 @@ def status(name: NameArgument, node: NodeOption = None, json_output: JsonOption 
 
     async def run() -> None:
         async with linked(node) as (access, links):
-            record, url = await find_app(access, name), await address_of(access, name)
+            record = await find_app(access, name)
+            url = await address_of(access, name)
             fields = {
                 **money_fields(record),
                 "owner": checksum_address(record.owner),
@@ -71,10 +72,8 @@ def status(name: NameArgument, node: NodeOption = None, json_output: JsonOption 
                 f"only {working} of three hosts work"
                 + ", so writes may fail: run `noria app backup`" * (working < 2)
             )
-        number, kept = (
-            survey.update.number if survey.update else None,
-            [each.number for each in owner.versions(survey)],
-        )
+        number = survey.update.number if survey.update else None
+        kept = [each.number for each in owner.versions(survey)]
         size = max((each.state_bytes for each in survey.answers.values()), default=None)
         lines = [
             f"{url or name}   {f'version {number}' if number else 'no version known'}, {paid_for(record)}",

@@ -24,7 +24,8 @@ from noria.primitives.keys import PrivateKey
 
 async def hire(node: ChildNode, money: int | None) -> Courier | None:
     """Return the node's courier with its first `money`, unless that is None or the child has no `Portal`."""
-    key, replica = node.config.key, node.replica
+    key = node.config.key
+    replica = node.replica
     if (
         money is None
         or key is None

@@ -71,7 +71,8 @@ def force(
             place = f"ran in block {block} of"
         else:
             await forcing.enqueue(session, signed, room)
-            block, place = None, "waits in the inbox of"
+            block = None
+            place = "waits in the inbox of"
         text = f"transaction 0x{signed.hash.hex()} {place} {session.child.label}"
         show(json_output, text, transaction=signed.hash, block=block)
 

@@ -108,7 +108,8 @@ def withdraw(
     json_output: JsonOption = False,
 ) -> None:
     """Move money or tokens from a child to the main chain, or money to another child."""
-    (wei, named), limit = _amount_or_token(amount, token), amount_option(max_fee, "--max-fee")
+    wei, named = _amount_or_token(amount, token)
+    limit = amount_option(max_fee, "--max-fee")
     if to is not None and to.startswith("0x"):
         raise BadArgument("--to names a child: use --recipient for an account")
     if to is not None and named is not None:

@@ -117,7 +117,8 @@ async def serve(
     courier_money: int | None = None,
 ) -> None:
     """Run a node and its RPC server until a signal arrives. With `courier_money`, also run the courier."""
-    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    stop = asyncio.Event()
     async with open_child(access, config, print_line) as node:
         courier = await hire(node, courier_money)
         server = await _listen(node, child, serving)
@@ -167,7 +168,8 @@ async def _listen(node: ChildNode, child: KnownChild, serving: Serving) -> RpcSe
     ports = [*([previous] if previous else []), *PORTS] if serving.port is None else [serving.port]
     backend = Backend(node.chain, client_version(), finality=node, child=node, name=child.name)
     registry = child_registry()
-    origins, hosts = tuple(serving.cors_origin or ()), tuple(serving.allowed_host or ())
+    origins = tuple(serving.cors_origin or ())
+    hosts = tuple(serving.allowed_host or ())
     while True:
         config = RpcConfig(host=serving.host, port=ports.pop(0), cors_origins=origins, allowed_hosts=hosts)
         server = RpcServer(backend, config, registry)
@@ -188,7 +190,8 @@ def _announce(
     serving: Serving,
     courier: Courier | None,
 ) -> None:
-    account, chain_id = node.replica.history.operator, node.chain.engine.chain_id
+    account = node.replica.history.operator
+    chain_id = node.chain.engine.chain_id
     operator = None if account is None else checksum_address(account)
     if serving.json_output:
         facts = {"name": child.name, "child": child.number, "chain_id": chain_id, "url": server.http_url}

@@ -74,7 +74,8 @@ async def start(
         child = lookup_child(access.genesis_root, reference)
         record = child_folder(access.genesis_root, 0).with_name("creations") / f"{reference}.json"
         if child is None or (record.exists() and await read_child(access, child.number) is None):
-            parameters, new_rate = await read_parameters(access), await _rate(access, rate)
+            parameters = await read_parameters(access)
+            new_rate = await _rate(access, rate)
             await _policy(access, terms, Limits.of(parameters, new_rate))  # Fail before the bond is paid.
             bond = _bond(terms, parameters.bond_min_wei)
             if not record.exists():
@@ -167,7 +168,8 @@ async def follow(
 async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: Path | None) -> None:
     """Commit the last blocks, resign, and collect the bond."""
     async with connected(parent, pays=True, child=reference) as access:
-        child, account = find_child(access.genesis_root, reference), checksum_address(key.address)
+        child = find_child(access.genesis_root, reference)
+        account = checksum_address(key.address)
         state = await state_of(access, child)
         if state.bond_owner != key.address and not await read_owed(access, key.address):
             if await dismiss(access, child, key, folder_of(child, data_dir, "operator")):

@@ -21,7 +21,8 @@ def send_on_child(
     reference: str, parent: str | None, key: PrivateKey, transaction: dict[str, Any], max_fee: int
 ) -> tuple[Endpoint, str]:
     """Sign and send a transaction; return the operator's endpoint and the hash."""
-    to, data = parse_address(transaction["to"]), parse_data(transaction["data"])
+    to = parse_address(transaction["to"])
+    data = parse_data(transaction["data"])
 
     async def sent() -> tuple[Endpoint, str]:
         async with connected(parent, pays=True, child=reference) as access:

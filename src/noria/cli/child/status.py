@@ -171,14 +171,17 @@ def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, s
 
 async def _list(parent: str | None, json_output: bool) -> None:
     async with connected(parent) as access:
-        count, final = await read_count(access), await access.finalised_number()
+        count = await read_count(access)
+        final = await access.finalised_number()
         names = {each.number: each.name for each in known_children(access.genesis_root)}
         numbers = sorted({*names, *range(max(count - LISTED_MAX, 0) + 1, count + 1)})
         states = await asyncio.gather(*(read_child(access, number) for number in numbers))
-    lines, children = [f"{'number':<8} {'name':<16} {'operator':<42} deposits"], []
+    lines = [f"{'number':<8} {'name':<16} {'operator':<42} deposits"]
+    children = []
     for number, state in zip(numbers, states, strict=True):
         if state is not None and state.created <= final:
-            name, operator = names.get(number), checksum_address(state.operator) if state.operator else "none"
+            name = names.get(number)
+            operator = checksum_address(state.operator) if state.operator else "none"
             lines.append(f"{number:<8} {name or '-':<16} {operator:<42} {short_amount(state.locked)}")
             children.append(
                 {"number": number, "name": name, "operator": state.operator, "locked_wei": str(state.locked)}

@@ -163,7 +163,8 @@ def requests(
 
     async def run() -> None:
         async with connected(node, pays=refund) as access:
-            purchases, buyer = Purchases(access.genesis_root, key.address), Buyer(access, key, note)
+            purchases = Purchases(access.genesis_root, key.address)
+            buyer = Buyer(access, key, note)
             if not (paths := purchases.paths()):
                 note(f"{checksum_address(key.address)} has asked nothing on this chain from this machine")
             is_waiting = False
@@ -192,7 +193,8 @@ def requests(
 
 
 def _as_json(purchase: Purchase, outcome: Outcome, **more: str) -> str:
-    request, is_answer = outcome.request, outcome.kind == "answer"
+    request = outcome.request
+    is_answer = outcome.kind == "answer"
     fields = {
         "question": purchase.title,
         "id": f"0x{purchase.id.hex()}",

@@ -93,7 +93,8 @@ def publish(
 
     async def run() -> None:
         async with connected(options.node, pays=True) as access:
-            chain, folder = access.genesis_root, known
+            chain = access.genesis_root
+            folder = known
             check_simulation(wanted, chain, options.node)
             if not known and not await covered_fuel(access, wanted, wanted.price):
                 raise CommandError(f"the price does not cover the gas of an answer: raise it in {rules}")
@@ -217,7 +218,8 @@ async def _bring_about(
 
 
 async def _terms(access: ChainAccess, entry: Published) -> str:
-    state, share = "open" if entry.is_open else "closed", entry.price - await read_fee(access, entry.price)
+    state = "open" if entry.is_open else "closed"
+    share = entry.price - await read_fee(access, entry.price)
     return (
         f"{entry.note.split()[0]} of {checksum_address(entry.owner)} is {state}: an answer costs "
         f"{exact_amount(entry.price)}, of which you get {exact_amount(share)}"

@@ -46,7 +46,8 @@ def serve(
     configure_logging("warning")
     warnings.showwarning = show_warning
     folder = open_folder(name, options)
-    key, rules = owner_key(folder, keys), folder.rules
+    key = owner_key(folder, keys)
+    rules = folder.rules
     lock = (folder.path / "serve.lock").open("a+")
     if holder := lock_as_owner(lock):
         raise CommandError(f"process {holder} already serves {name}: leave it running, or stop it first")

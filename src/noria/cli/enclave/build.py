@@ -51,7 +51,8 @@ def build(
     if not worker.is_file():
         raise BadArgument(f"there is no worker at {worker}: {REBUILD} in Noria's source folder")
     folder = output.expanduser() if output else image_folder()
-    runtime, second = ensure_installed(), ensure_installed(SCIENCE) if science else None
+    runtime = ensure_installed()
+    second = ensure_installed(SCIENCE) if science else None
     with stderr_progress() as progress:
         images = build_images(worker, runtime, gramine, folder, size or sizes, progress, second)
 

@@ -33,7 +33,9 @@ class _AuditedMap:
     def __init__(self, lines: LineMap) -> None:
         assert isinstance(lines.runner, ExecutorRunner)
         assert isinstance(lines.results, FileResults)
-        self._job, self._lines, self._results = lines.runner.job, lines, lines.results
+        self._job = lines.runner.job
+        self._lines = lines
+        self._results = lines.results
         self._arguments: dict[int, Extent] = {}
         self._reruns: deque[AnyNetworkFuture] = deque()
         self._job.watch_reruns(self._reruns.append)
@@ -67,7 +69,8 @@ class _AuditedMap:
 
     def _correct(self) -> list[int]:
         """Replace the records of banned miners; return the lines that are left without one."""
-        lines, counts = self._lines, self._lines.counts
+        lines = self._lines
+        counts = self._lines.counts
         banned = {each.miner for each in self._job.view().places if each.state == "banned"}
         records = {}
         while self._reruns:

@@ -62,7 +62,8 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
         job=job.number,
         lacks_units=True,
     )
-    state, has_ended = _STATES.get(job.state, stored.state), job.state is JobState.ENDED
+    state = _STATES.get(job.state, stored.state)
+    has_ended = job.state is JobState.ENDED
     view = msgspec.structs.replace(
         view,
         state=_STATES.get(job.state, view.state),
@@ -93,7 +94,8 @@ async def listed_jobs(
 
     Older jobs that hold money follow.
     """
-    jobs, chain = journal.jobs(limit=limit), None
+    jobs = journal.jobs(limit=limit)
+    chain = None
     if (owner := wallet_address()) is None:
         return jobs, chain
     async with _optional_access(node, "only this machine's journal is shown") as access:
@@ -181,7 +183,8 @@ def _own_row(journal: JobJournal, access: RequesterAccess, found: JobOnChain) ->
 
 async def _from_chain(access: RequesterAccess, found: JobOnChain) -> StoredJob:
     """Describe a job that the journal lacks. Its row id is 0, and its time is estimated from its block."""
-    job, facts = found.job, access.facts
+    job = found.job
+    facts = access.facts
     budget = found.locked + found.committed
     # The contract forgets the budget of an ended job. A node that has pruned the block does too.
     with suppress(ChainAccessError):

@@ -87,7 +87,8 @@ def list_jobs(
         units = f"{row['done']:,}/{row['units']:,}"
         if row["lacks_units"]:
             units = f">={units}" if row["units"] else "-"
-        spent, budget = short_amount(int(row["spent_wei"])), short_amount(int(row["budget_wei"]))
+        spent = short_amount(int(row["spent_wei"]))
+        budget = short_amount(int(row["budget_wei"]))
         opened = row["created"][:16].replace("T", " ")
         line = f"{number:>6}  {row['state']:<10} {units:>13} {spent:>16} {budget:>16}  {opened:<17}"
         marks = confidentiality(row["confidential"]) + [row["native"]] * bool(row["native"])

@@ -82,7 +82,8 @@ async def _read(
 ) -> tuple[Case, dict[Answer, int], list[Revealed], bytes | None]:
     async with requester_access(node) as access:
         case = await _find(access, wanted)
-        jurors, unit_input = [], None
+        jurors = []
+        unit_input = None
         # The node may have pruned the events.
         with suppress(ChainAccessError):
             unit_input = await views.read_input(access, case)

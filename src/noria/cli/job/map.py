@@ -53,17 +53,24 @@ class ExecutorRunner(MapRunner):
         notes: OutputNotes,
         folder: UnitFolder,
     ) -> None:
-        self._executor, self._called, self._receipts, self.fuel = executor, called, receipts, fuel
-        self.program, self.streams, self.folder = folder.program(executor.program), executor._streams, folder
+        self._executor = executor
+        self._called = called
+        self._receipts = receipts
+        self.fuel = fuel
+        self.program = folder.program(executor.program)
+        self.streams = executor._streams
+        self.folder = folder
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
-        self.job, self._notes = executor.job, notes
+        self.job = executor.job
+        self._notes = notes
         self._protection = executor.job.view().confidential
         self.in_flight_max = IN_FLIGHT_MAX
         self.failures = (NoAgreement, NoMachine, UnitRefused)
 
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""
-        called, sent = self._called, archive
+        called = self._called
+        sent = archive
         if self.streams.is_secret:
             # A line's record omits this key, so that the next run recognises the record.
             sent = called.keyed(archive, self.streams.next_key(b"line"))

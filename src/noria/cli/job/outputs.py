@@ -17,7 +17,8 @@ class OutputNotes:
     """The notes of one job whose results go to a file or folder. A failure never stops the job."""
 
     def __init__(self, job: JobHandle, results: Path | None) -> None:
-        self._job, self._results = job, results
+        self._job = job
+        self._results = results
         self._listing: UnitListing | None = None
 
     def note(self, unit: bytes, output: Path | None = None) -> None:

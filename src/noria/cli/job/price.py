@@ -104,7 +104,8 @@ async def _price(
 
 
 def _row(offer: Offer) -> dict[str, Any]:
-    terms, quote = offer.terms, offer.quote
+    terms = offer.terms
+    quote = offer.quote
     return {
         "miner": checksum_address(terms.miner),
         **_prices(terms.ask_price),

@@ -137,7 +137,8 @@ def _write_result(
     as_json: bool,
 ) -> CommandError | None:
     """Write a unit's output, receipt and summary. Return an error if the unit failed."""
-    status, output = Status.OK, b""
+    status = Status.OK
+    output = b""
     try:
         output = future.result()
     except UnitFailed as error:

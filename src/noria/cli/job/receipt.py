@@ -46,7 +46,8 @@ def verify(
     """
     for file in files:
         checked = verify_receipt_file(file)
-        again, remarks = None, []
+        again = None
+        remarks = []
         if run or (run is None and (checked.input is not None or checked.folder is not None)):
             try:
                 again = rerun(file, checked)

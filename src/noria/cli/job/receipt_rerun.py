@@ -57,7 +57,9 @@ def rerun(file: Path, checked: CheckedFile) -> Rerun:
         raise CannotRerun(
             f"the model of {file} is not installed; run: noria model install 0x{checked.program.hex()}"
         )
-    title, given, source = f"running {model.name}", checked.input, model.sources()[checked.program]
+    title = f"running {model.name}"
+    given = checked.input
+    source = model.sources()[checked.program]
     seconds = max(WALL_SECONDS, model_seconds(checked.fuel_limit))
     outcome = run_unit(title, lambda pool: pool.submit(source, given, checked.fuel_limit), seconds).result()
     if difference := _difference(checked, outcome):

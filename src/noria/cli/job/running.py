@@ -87,7 +87,9 @@ def run_job(
 def _run_script(
     files: Files, budget: int, options: JobOptions, input_format: InputFormat, jobs: list[JobHandle]
 ) -> None:
-    script, function, output = files.path, files.function, files.output
+    script = files.path
+    function = files.function
+    output = files.output
     source = read_script(script)
     folder = UnitFolder(
         files.names or (),
@@ -116,7 +118,8 @@ def _run_script(
                 yield ExecutorRunner(executor, called, files.receipts, limit, notes, folder)
 
     with protected_results(output, protection_of(options.get("confidential"))):
-        parameters, audited = read_parameters(script, function), run_audited if options.get("audit") else None
+        parameters = read_parameters(script, function)
+        audited = run_audited if options.get("audit") else None
         map_lines(script.name, called, opened(), files.map_file, output, parameters, input_format, audited)
 
 

@@ -243,7 +243,8 @@ def read_account(folder: Path) -> PrivateKey:
     if not (folder / ACCOUNT).is_dir():
         raise BadArgument(f"{folder} contains no miner: pass the miner's folder with --dir")
     # The BLS key stays unread: a miner that has lost it must still get its bond back.
-    password, store = read_password_file(folder / PASSWORD), Keystore(folder / ACCOUNT)
+    password = read_password_file(folder / PASSWORD)
+    store = Keystore(folder / ACCOUNT)
     if not (stored := store.list()):
         raise BadArgument(f"{folder} contains no account: pass the miner's folder with --dir")
     return PrivateKey(store.unlock(stored[0].address, password))

@@ -36,7 +36,8 @@ class CourtEvents:
 
     def __init__(self, events: EventReporter) -> None:
         self._events = events
-        self._totals, self._problem = (0, "0"), ""
+        self._totals = (0, "0")
+        self._problem = ""
         self._notice: str | None = None
 
     def report(self, jury: Mapping[str, Any] | None, notice: str | None) -> None:

@@ -27,7 +27,8 @@ def leave_app(
     """
     from noria.hosting.hub import calls, views
 
-    account, app = miner_account(folder, config), calls.app_id(name.encode(errors="replace").decode())
+    account = miner_account(folder, config)
+    app = calls.app_id(name.encode(errors="replace").decode())
 
     async def leave() -> None:
         async with connected(node, pays=True) as access:

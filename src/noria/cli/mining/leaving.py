@@ -93,7 +93,8 @@ def _wait_for(bond: Bond, epoch: int, access: RpcAccess, command: str) -> tuple[
 
 async def leave_oracle(access: ChainAccess, account: PrivateKey) -> str | None:
     """Take the next step of leaving and describe it. Return None if the miner has no bond in the oracle."""
-    miner, sender = account.address, TransactionSender(access, account)
+    miner = account.address
+    sender = TransactionSender(access, account)
     if not await views.has_oracle(access):
         return None
     seat = await views.read_seat(access, miner)

@@ -18,7 +18,8 @@ class RotatingLog(io.TextIOWrapper):
 
     def __init__(self, path: Path, bytes_max: int = LOG_BYTES_MAX) -> None:
         super().__init__(path.open("ab", buffering=0), encoding="utf-8", errors="replace")
-        self._path, self._bytes_max = path, bytes_max
+        self._path = path
+        self._bytes_max = bytes_max
         self._rotating = threading.Lock()
 
     def write(self, text: str) -> int:

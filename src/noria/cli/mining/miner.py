@@ -150,7 +150,8 @@ def update(
     if ask_price is None and capacity is None and peer_id is None:
         raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
     rpc = rpc_url(rpc, pays=True)
-    node, account = Endpoint(rpc), address_option(sender, "--from")
+    node = Endpoint(rpc)
+    account = address_option(sender, "--from")
     terms = _ask(rpc, read_miner_terms, account)
     if terms is None:
         raise CommandError(f"{sender} is not registered as a miner: run `noria miner register`")
@@ -183,7 +184,8 @@ def unbond(
     if (amount is None) != everything:
         raise BadArgument("pass exactly one of --amount AMOUNT and --all")
     rpc = rpc_url(rpc, pays=True)
-    node, account = Endpoint(rpc), address_option(sender, "--from")
+    node = Endpoint(rpc)
+    account = address_option(sender, "--from")
     found = _status(node, account)
     if found is None:
         raise CommandError(f"{sender} is not registered as a miner: it has no bond to withdraw")
@@ -203,7 +205,8 @@ def withdraw(
     password_file: PasswordFileOption = None,
 ) -> None:
     """Withdraw funds whose unbonding period has ended."""
-    rpc, account = rpc_url(rpc, pays=True), address_option(sender, "--from")
+    rpc = rpc_url(rpc, pays=True)
+    account = address_option(sender, "--from")
     try:
         print(_ask(rpc, pay_out, _unlock(account, keystore, password_file)))
     except ChainAccessError as error:
@@ -220,7 +223,8 @@ def wake(
     password_file: PasswordFileOption = None,
 ) -> None:
     """Reactivate an inactive miner. A node with the miner's account key does this by itself."""
-    rpc, account = rpc_url(rpc, pays=True), address_option(sender, "--from")
+    rpc = rpc_url(rpc, pays=True)
+    account = address_option(sender, "--from")
     _send(rpc, account, wake_call(), 0, keystore, password_file)
     print(f"{sender} is active")
 

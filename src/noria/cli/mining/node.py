@@ -78,7 +78,8 @@ class MinerNode:
     def started(self, full: FullNode, server: RpcServer) -> None:
         """Announce the node, which now serves RPC."""
         url = server.http_url
-        addresses, peer = full.transport.addresses, full.transport.peer_id
+        addresses = full.transport.addresses
+        peer = full.transport.peer_id
         full.folder.write_address(rpc=url, addresses=addresses, peer_id=peer)
         try:
             miner_pointer_file().parent.mkdir(parents=True, exist_ok=True)
@@ -124,7 +125,9 @@ class MinerNode:
 
     async def _become_member(self, access: ChainAccess) -> None:
         """Once the miner is registered, have an invitation admit it. Warn a native miner if none does."""
-        account, sponsors, reported = self.identity.account, self.target.sponsors, ""
+        account = self.identity.account
+        sponsors = self.target.sponsors
+        reported = ""
         needs_members = self.config.native and not self.config.native_for
         while sponsors or needs_members:
             pause_seconds = REGISTRATION_SECONDS
@@ -136,7 +139,8 @@ class MinerNode:
                         return
                     if needs_members and reason != reported:
                         self.reporter.warn(f"this miner gets no native work: {reason}")
-                    reported, pause_seconds = reason, ADMISSION_SECONDS
+                    reported = reason
+                    pause_seconds = ADMISSION_SECONDS
             await asyncio.sleep(pause_seconds)
 
     async def _serve(self) -> None:

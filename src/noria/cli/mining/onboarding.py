@@ -79,9 +79,13 @@ class MiningRun:
         target: NetworkTarget,
         reporter: EventReporter,
     ) -> None:
-        self._full, self._access = full, full.access
-        self._account, self._key = identity.account, identity.key
-        self._options, self._target, self._reporter = options, target, reporter
+        self._full = full
+        self._access = full.access
+        self._account = identity.account
+        self._key = identity.key
+        self._options = options
+        self._target = target
+        self._reporter = reporter
         self._parameters = full.spec.parameters
         self._has_bond = True
         self._has_new_terms = False
@@ -105,7 +109,8 @@ class MiningRun:
 
     async def catch_up(self) -> None:
         """Wait for genesis, for peers, and for the node to sync."""
-        full, reporter = self._full, self._reporter
+        full = self._full
+        reporter = self._reporter
         begins = full.spec.timestamp
         alone_seconds = 0.0
         while True:
@@ -155,7 +160,9 @@ class MiningRun:
         self._first = before.totals
         last_summary = loop.time()
         problem = route = ""
-        court, jury, pause = CourtEvents(self._reporter), self._full.jury, self._market.pause
+        court = CourtEvents(self._reporter)
+        jury = self._full.jury
+        pause = self._market.pause
         native = NativeEvents(self._reporter)
         if self._full.native_problem:
             self._reporter.warn(self._full.native_problem)
@@ -188,7 +195,8 @@ class MiningRun:
             self._reporter.wait("enclave", enclave_line(status, until), **status, registered_until=until)
 
     async def _summarise(self, status: MarketStatus, now: MinerSnapshot) -> None:
-        at, totals = self._full.chain.status, now.totals
+        at = self._full.chain.status
+        totals = now.totals
         balance = await self._access.balance(self._account.address)
         peers = len(self._full.sync.peers)
         native = None if self._market.native is None else self._market.native.status()
@@ -241,10 +249,12 @@ class MiningRun:
 
     def final_summary(self) -> tuple[str, dict[str, str | int]]:
         """Return this run's totals as text and as JSON values."""
-        first, last = self._first, self._last
+        first = self._first
+        last = self._last
         if first is None or last is None:
             return "stopped", {}
-        paid, blocks = last.totals.paid - first.paid, last.blocks
+        paid = last.totals.paid - first.paid
+        blocks = last.blocks
         fuel = last.totals.fuel - first.fuel
         text = f"stopped: {fuel:,} fuel used, {short_amount(paid)} paid, {count_of(blocks, 'block')} produced"
         return text, {"fuel": fuel, "paid_wei": str(paid), "blocks": blocks}
@@ -279,7 +289,8 @@ class MiningRun:
 
     async def _register_unbonded(self) -> None:
         """Get funds for gas, and wait until the node has registered its enclave."""
-        address, enclave = self._account.address, self._full.enclave
+        address = self._account.address
+        enclave = self._full.enclave
         assert enclave is not None
         if await read_miner_terms(self._access, address) is not None:
             self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
@@ -323,7 +334,8 @@ class MiningRun:
             )
 
     async def _register_new(self) -> None:
-        parameters, options = self._parameters, self._options
+        parameters = self._parameters
+        options = self._options
         minimum = parameters.bond_min_wei
         default = minimum if self._full.jury is None else with_reserve(minimum)
         bond = default if options.bond is None else options.bond
@@ -362,7 +374,8 @@ class MiningRun:
                 f"{exact_amount(self._parameters.bond_min_wei)}: this miner gets no jobs and may produce no "
                 "blocks" + ("; `noria miner resume` refills it" if terms.bond else "")
             )
-        options, peer = self._options, self._full.transport.peer_id
+        options = self._options
+        peer = self._full.transport.peer_id
         capacity = terms.capacity if options.capacity is None else await self._capacity(terms.bond)
         ask = terms.ask_price if options.ask is None else options.ask
         self._has_new_terms = (capacity, ask, peer) != (terms.capacity, terms.ask_price, terms.peer)
@@ -382,7 +395,8 @@ class MiningRun:
         epoch = self._full.chain.status.head_slot // self._parameters.epoch_slots
         if not self._has_new_terms or epoch <= self._refused_epoch or not self._makes_blocks:
             return
-        options, duty = self._options, self._full.registry_duty
+        options = self._options
+        duty = self._full.registry_duty
         assert duty is not None, "a mining node keeps its registration"
         terms = await read_terms(self._access, self._account.address)
         call = update_call(
@@ -442,7 +456,8 @@ class MiningRun:
         missing = Wei(bond + GAS_RESERVE - balance)
         if await self._use_faucet(missing):
             return
-        shown, and_bond = checksum_address(address), f" and a bond of {exact_amount(bond)}" if bond else ""
+        shown = checksum_address(address)
+        and_bond = f" and a bond of {exact_amount(bond)}" if bond else ""
         self._reporter.report(
             "unfunded",
             f"waiting for funds: send {exact_amount(missing)} to {shown} on chain {self._access.chain_id} "
@@ -456,7 +471,9 @@ class MiningRun:
 
     async def _use_faucet(self, wei: Wei) -> bool:
         """Get money from the faucet. Return whether it has paid."""
-        address, fund, sponsors = self._account.address, self._target.fund, self._target.sponsors
+        address = self._account.address
+        fund = self._target.fund
+        sponsors = self._target.sponsors
         try:
             await faucet(
                 self._access, address, wei, fund_key=fund.secret if fund else None, sponsors=sponsors

@@ -62,7 +62,9 @@ class OracleOptions:
         BadArgument
             If a value is invalid, or is given without ``--oracle``.
         """
-        hosts, roots, deny = self.oracle_hosts, self.oracle_roots, self.oracle_deny
+        hosts = self.oracle_hosts
+        roots = self.oracle_roots
+        deny = self.oracle_deny
         given = {"host": hosts, "roots": roots, "deny": deny, "proxy": self.oracle_proxy}
         if not self.oracle and (name := next((name for name, value in given.items() if value), None)):
             raise BadArgument(f"--oracle-{name} applies only to a reporter: add --oracle")

@@ -60,7 +60,8 @@ class OracleEvents:
     """Prints the changes of a reporter's state, and asks the faucet once for the bond of its seat."""
 
     def __init__(self, events: EventReporter, use_faucet: Callable[[Wei], Awaitable[bool]]) -> None:
-        self._events, self._use_faucet = events, use_faucet
+        self._events = events
+        self._use_faucet = use_faucet
         self._last: dict[str, Any] = {"reason": "", "problems": []}
         self._has_asked = False
 

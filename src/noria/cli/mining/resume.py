@@ -46,7 +46,8 @@ def resume(
 
     async def restore() -> None:
         async with connected(node, pays=True) as access:
-            number, seconds = access.facts.number, access.facts.epoch_seconds
+            number = access.facts.number
+            seconds = access.facts.epoch_seconds
             wanted = with_reserve(number("bond_min_wei"))
             terms = await read_miner_terms(access, account.address)
             covered = max(wanted, 0 if terms is None else terms.bond) // number("bond_per_capacity_wei")

@@ -25,7 +25,9 @@ def run_model(
     """Answer a prompt. Raise `UnitNotOk` if the fuel runs out first."""
     with bad_argument(InvalidRequest):
         local = LocalPrompt(model, _read_prompt() if prompt == STDIO else prompt, **sampling)
-    unit, answer, name = local.unit, local.answer, local.installed.name
+    unit = local.unit
+    answer = local.answer
+    name = local.installed.name
     is_live = output is None and not as_json
 
     def show(text: str) -> None:

@@ -102,7 +102,8 @@ def _text(row: dict[str, Any]) -> str:
         f"price per million tokens: {prompt} (prompt), {answer} (answer), at {row['price_basis']}",
     ]
     if measured := row.get("perplexity"):
-        before, after = measured["before"], measured["after"]
+        before = measured["before"]
+        after = measured["after"]
         lines.append(
             f"perplexity: {before:.2f} before, {after:.2f} after "
             f"({100 * (after / before - 1):+.1f} % on a sample of {measured['tokens']} tokens)"

@@ -90,10 +90,8 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
                 guided=True,
             )
 
-        job, local = (
-            StandingJob(open_job, service.budget, _note),
-            PoolExecution(model.guided_source, compiled_folder(), requester=wallet.address),
-        )
+        job = StandingJob(open_job, service.budget, _note)
+        local = PoolExecution(model.guided_source, compiled_folder(), requester=wallet.address)
         stack.callback(local.close)
         gateway = Gateway(model, job, local, service.settings, _note)
         app = GatewayApp(

@@ -50,7 +50,10 @@ class CommandMap:
         folder: UnitFolder,
         as_json: bool,
     ) -> None:
-        self._template, self._record, self._folder, self._as_json = template, record, folder, as_json
+        self._template = template
+        self._record = record
+        self._folder = folder
+        self._as_json = as_json
         self.due: deque[tuple[Line, int]] = deque()
         for line in lines:
             ending = record.read(line)
@@ -134,7 +137,9 @@ class CommandMap:
             try:
                 stdout, files = future.result(), tuple(future.files)
             except _PAID as error:
-                stdout, files, failure = b"", (), error
+                stdout = b""
+                files = ()
+                failure = error
             cost, log = (str(future.cost), future.log) if future.settled else (None, "")
             reason = None if failure is None else one_line(str(failure))
             self._record.write(line, Ending(attempt, cost, log, stdout, files, reason))

@@ -47,7 +47,8 @@ class RunRecord:
     """The endings of a command's lines. Any thread may write that of a line."""
 
     def __init__(self, lines: Path, run_id: bytes) -> None:
-        self._lines, self._id = lines, run_id
+        self._lines = lines
+        self._id = run_id
 
     def nonce(self, line: Line, attempt: int) -> bytes:
         """Return a call's nonce. It is the same after a crash, so a miner returns the result that it kept."""

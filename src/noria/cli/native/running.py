@@ -45,7 +45,8 @@ def run_command(
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
     configure_logging("warning")
     warnings.showwarning = _show_warning
-    template, output_dir = (files.script, *(files.arguments or ())), files.output_dir
+    template = (files.script, *(files.arguments or ()))
+    output_dir = files.output_dir
     lines = plan_lines(template, files.map_file, encoding)
     jobs: list[JobHandle] = []
     if has_input := _has_unread_input():

@@ -30,7 +30,9 @@ class Until(StrEnum):
 
 def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
     """Query a node's status. Unavailable values are None."""
-    pid, found, problem = running(network, node), None, None
+    pid = running(network, node)
+    found = None
+    problem = None
     if pid is None:
         problem = "not running"
     else:

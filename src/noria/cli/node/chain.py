@@ -92,13 +92,15 @@ def compact(
             f"--keep-blocks-days is {keep_blocks_days}: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX},"
             " or 0 to keep all blocks"
         )
-    last_stage, last_report = "", 0.0
+    last_stage = ""
+    last_report = 0.0
 
     def progress(stage: str, done: int, total: int) -> None:
         nonlocal last_stage, last_report
         if stage != last_stage or time.monotonic() - last_report > PROGRESS_SECONDS:
             typer.echo(f"{stage}: {100 * done // total} %" if stage == last_stage else stage, err=True)
-            last_stage, last_report = stage, time.monotonic()
+            last_stage = stage
+            last_report = time.monotonic()
 
     # Python's handler would wait for the end of a copy. Every stage survives the death of the process.
     handler = signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -143,11 +145,13 @@ async def _verify(data_dir: Path, block: int | None, programs: list[Path]) -> No
     blocks = runs = fuel = certificates = paid = 0
     last: Verified | None = None
     async for found in verify_chain(data_dir, height=block, programs=programs):
-        last, blocks = found, blocks + 1
+        last = found
+        blocks = blocks + 1
         certificates += found.block.certificate is not None
         paid += found.block.paid_batch is not None
         if found.outcome is not None:
-            runs, fuel = runs + 1, fuel + found.outcome.fuel
+            runs = runs + 1
+            fuel = fuel + found.outcome.fuel
         if time.monotonic() - last_report > PROGRESS_SECONDS:
             last_report = time.monotonic()
             typer.echo(f"block {found.stored.height}, slot {found.stored.slot}", err=True)
@@ -168,7 +172,9 @@ async def _verify(data_dir: Path, block: int | None, programs: list[Path]) -> No
 
 def _describe(found: Verified) -> str:
     """Format a verified block and its certificate as a table."""
-    stored, header, certificate = found.stored, found.block.header, found.block.certificate
+    stored = found.stored
+    header = found.block.header
+    certificate = found.block.certificate
     rows = {
         "block": str(stored.height),
         "slot": str(stored.slot),
@@ -188,7 +194,8 @@ def _describe(found: Verified) -> str:
             "by grant: the draw fell on the proposer's grant, so no payment earned the block"
         )
     else:
-        receipt, outcome = certificate.proof.receipt, found.outcome
+        receipt = certificate.proof.receipt
+        outcome = found.outcome
         assert outcome is not None
         rows |= {
             "program": "0x" + certificate.program.hex(),

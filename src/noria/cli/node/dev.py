@@ -286,7 +286,8 @@ def dev(
         raise BadArgument("--fork-transaction-hash must be 0x and 64 hexadecimal digits")
     code_size_limit = CODE_BYTES_MAX if disable_code_size_limit else code_size_limit
     lifts_gas = (code_size_limit is not None or disable_block_gas_limit) and not enable_tx_gas_limit
-    dump_state, load_state = _state_file(state or dump_state), _state_file(state or load_state)
+    dump_state = _state_file(state or dump_state)
+    load_state = _state_file(state or load_state)
     if dump_state is not None and not os.access(dump_state.parent, os.W_OK):
         raise BadArgument(
             f"the state cannot be written to {dump_state}: create its folder, or choose another"

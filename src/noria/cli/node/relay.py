@@ -93,7 +93,9 @@ def _genesis_root(text: str | None) -> bytes:
 
 
 async def _serve(seed: bytes, root: bytes, miners: Sequence[str], config: NodeConfig) -> None:
-    stopped, reporter, peers = asyncio.Event(), EventReporter(as_json=False), list(map(PeerId, miners))
+    stopped = asyncio.Event()
+    reporter = EventReporter(as_json=False)
+    peers = list(map(PeerId, miners))
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     async with own_relay(seed, root, peers, config.listen, config.external) as (transport, addresses):

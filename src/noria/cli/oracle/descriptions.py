@@ -49,7 +49,8 @@ def money_warning(feed: FeedState) -> str | None:
 
 def conclusion(found: Verification) -> str:
     """Say in one line what a verification shows."""
-    total, good = len(found.observations), sum(each.outcome == "reproduced" for each in found.observations)
+    total = len(found.observations)
+    good = sum(each.outcome == "reproduced" for each in found.observations)
     false = ", ".join(checksum_address(each.miner) for each in found.observations if each.outcome == "false")
     return {
         "signed": "the signatures are valid; named signers keep no records, so the value is their word",

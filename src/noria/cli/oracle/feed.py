@@ -84,14 +84,16 @@ def feed(
         raise BadArgument("named signers are not paid: leave out --fund")
     if "://" in subject:
         raise BadArgument("a URL is not a source: make a file from it with `noria oracle new`")
-    money, args = 0 if fund is None else positive_amount(fund, "--fund"), parse_arg_options(arg)
+    money = 0 if fund is None else positive_amount(fund, "--fund")
+    args = parse_arg_options(arg)
     source = read_feed_source(subject) if panel or subject.lower().endswith(".json") else None
     if title is not None and (panel or source is None):
         raise BadArgument("--title goes with a source's file and --signer: leave it out")
     if source is None:
         if args or expect:
             raise BadArgument("--arg and --expect need a source: give its .json file instead of a title")
-        name, label = ZERO_HASH, encode_title(subject)
+        name = ZERO_HASH
+        label = encode_title(subject)
         decimals = DECIMALS if decimals is None else decimals
     elif decimals in (None, source.decimals):
         name, label = (source.name, args) if panel else (ZERO_HASH, own_title(source, args, title))
@@ -167,7 +169,8 @@ def post(
 
     async def report(account: OracleAccount) -> None:
         state = await find_feed(account.access, reference, account.address)
-        number, decimals = parse_value(value, state.terms.decimals), state.terms.decimals
+        number = parse_value(value, state.terms.decimals)
+        decimals = state.terms.decimals
         await account.check_signer(state.definition)
         await account.provide()
         signed_time = await signing_time(account.access, note)

@@ -57,12 +57,15 @@ def list_feeds(
 
 
 async def _list(access: RpcAccess, reference: str | None, json_output: bool) -> None:
-    count, seats = await read_feed_count(access), await survey_seats(access)
-    feeds, now = await with_titles(access, await _select(access, reference, count)), await chain_now(access)
+    count = await read_feed_count(access)
+    seats = await survey_seats(access)
+    feeds = await with_titles(access, await _select(access, reference, count))
+    now = await chain_now(access)
     seconds = CHECK_SECONDS if reference is None else NAMED_CHECK_SECONDS
     checks, mirrors = await asyncio.gather(_check_latest(access, feeds, seconds), list_mirrors(access))
     titles = Counter(feed.title.casefold() for feed in feeds)
-    blocks, entries = [], []
+    blocks = []
+    entries = []
     for feed in feeds:
         check = checks.get(feed.state.address)
         own = [mirror for mirror in mirrors if mirror.feed == feed.state.address]
@@ -117,7 +120,8 @@ async def _check_latest(
 
 
 def _rows(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> Iterator[tuple[str, str]]:
-    state, definition = feed.state, feed.state.definition
+    state = feed.state
+    definition = feed.state.definition
     yield "feed", checksum_address(state.address)
     yield "title", feed.title
     if (latest := state.latest) is None:
@@ -161,7 +165,9 @@ def _warnings(feed: TitledFeed, now: int, check: Verification | None, namesakes:
 
 
 def _fields(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> dict[str, object]:
-    state, definition, latest = feed.state, feed.state.definition, feed.state.latest
+    state = feed.state
+    definition = feed.state.definition
+    latest = feed.state.latest
     return {
         "address": state.address,
         "title": feed.title,

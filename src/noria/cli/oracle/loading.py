@@ -62,7 +62,9 @@ class ComputationOptions:
 
 def load_source(reference: str, options: ComputationOptions | None = None) -> SourceDocument:
     """Return the source that `ReferenceArgument` names, without running it, or raise `InvalidSource`."""
-    settings, path, store = options.given() if options else {}, Path(reference).expanduser(), ModelStore()
+    settings = options.given() if options else {}
+    path = Path(reference).expanduser()
+    store = ModelStore()
     if named := re.fullmatch(r"(.+\.py)(?::(\w*))?", str(path)):
         return function_source(Path(named[1]), named[2] or "", settings)
     if path.suffix == ".wasm":

@@ -55,12 +55,15 @@ def mirror(
     json_output: JsonOption = False,
 ) -> None:
     """Deploy a feed's mirror on a child chain, print its address, and keep it current."""
-    limit, existing = amount_option(max_fee, "--max-fee"), None if at is None else address_option(at, "--at")
+    limit = amount_option(max_fee, "--max-fee")
+    existing = None if at is None else address_option(at, "--at")
     key = keys.key()
 
     async def keep(access: RpcAccess) -> None:
-        child, state = find_child(access.genesis_root, chain), await find_feed(access, feed, key.address)
-        delay, present = await mirrors.mirror_delay(access), state.latest.number if state.latest else 0
+        child = find_child(access.genesis_root, chain)
+        state = await find_feed(access, feed, key.address)
+        delay = await mirrors.mirror_delay(access)
+        present = state.latest.number if state.latest else 0
         async with reach_operator(child, child_chain_id(access.chain_id, child.number)) as operator:
             if existing is not None:
                 await verify_mirror(operator, existing, state.definition)
@@ -68,7 +71,8 @@ def mirror(
             note(f"Reports need up to {format_duration(delay)} to arrive. {mirrors.MIRROR_LIMITS}")
             if warning := mirrors.age_warning(state.terms, delay):
                 note(f"warning: {warning}")
-            keeper, shown = MirrorKeeper(access, operator, child, state.definition, key, limit), None
+            keeper = MirrorKeeper(access, operator, child, state.definition, key, limit)
+            shown = None
             try:
                 async with asyncio.timeout(delay + GRACE_SECONDS if once else None):
                     async for found in keeper.follow(note, present if once else None):

@@ -43,7 +43,8 @@ def fund(
     async def pay(account: OracleAccount) -> None:
         access = account.access
         address = account.address if who == "me" else given or (await find_feed(access, who)).address
-        name, feed = checksum_address(address), await read_feed(access, address)
+        name = checksum_address(address)
+        feed = await read_feed(access, address)
         if feed is not None and not feed.definition.uses_panel:
             raise CommandError(f"{name} has named signers and needs no money: they pay their own gas")
         if not (force or address == account.address or await access.code(address)):
@@ -79,7 +80,8 @@ def claim(
         raise BadArgument("--to: money for the zero address is lost; name an account")
 
     async def withdraw(account: OracleAccount) -> None:
-        recipient, text = given or account.address, f"{checksum_address(account.address)} has no credit"
+        recipient = given or account.address
+        text = f"{checksum_address(account.address)} has no credit"
         if credit := await read_credit(account.access, account.address):
             await account.call_hub("withdrawing the credit", claim_call(recipient))
             text = f"{format_amount(credit)} went to {checksum_address(recipient)}"

@@ -119,7 +119,8 @@ def _draft(choices: Choices, settings: FetchSettings) -> SourceDocument:
 
 
 async def _read_pages(draft: SourceDocument, args: bytes, settings: FetchSettings) -> list[Any]:
-    trees, now = [], int(time.time())
+    trees = []
+    now = int(time.time())
     async with Fetcher(settings) as fetcher:
         for number, (url, rule) in enumerate(zip(draft.urls(args, now), draft.pages, strict=True), 1):
             try:

@@ -141,7 +141,8 @@ async def _oversize(access: ChainAccess, transaction: Hash32) -> str | None:
 
 
 def _rows(status: Status, source: SourceDocument | None) -> Iterator[tuple[str, str]]:
-    request, letter = status.request, status.letter
+    request = status.request
+    letter = status.letter
     run = source.computation if source else None
     yield status.kind, format_data(status.id)
     if request:

@@ -76,7 +76,8 @@ def serve(
     The first run opens the feed. The same command with the same key continues it. URLs, headers and
     arguments never reach the chain. Every reading gets the checks of `try`.
     """
-    source, args = read_feed_source(file), parse_arg_options(arg)
+    source = read_feed_source(file)
+    args = parse_arg_options(arg)
     source.urls(args, int(time.time()))  # Unlike an outage, a wrong argument does not pass with time.
     if feed is not None and any((title, *astuple(timing))):
         raise BadArgument("a feed's title and terms cannot change: with --feed, leave them out")

@@ -90,7 +90,8 @@ def _request_number(subject: str) -> int | None:
 
 
 def _rows(found: Verification) -> Iterator[tuple[str, str]]:
-    posted, report = found.posted, found.posted.report
+    posted = found.posted
+    report = found.posted.report
     yield "report", posted.subject
     yield "value", f"{posted.shown}, seen at {format_time(report.time)}"
     if posted.source is None:

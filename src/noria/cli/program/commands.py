@@ -86,7 +86,8 @@ def publish(
     found = examine(read_module(path))
     if not found["accepted"]:
         raise CommandError(f"{path} would be refused by every miner: {found['refusal']['message']}")
-    wei, metadata = amount_option(royalty, "--royalty"), note.encode(errors="surrogateescape")
+    wei = amount_option(royalty, "--royalty")
+    metadata = note.encode(errors="surrogateescape")
     answer = asyncio.run(publish_program(node, bytes.fromhex(found["program"]), wei, metadata))
     if json_output:
         print(json.dumps(answer))

@@ -38,9 +38,11 @@ async def publish_program(node: str | None, program: bytes, royalty: int, metada
                 f"0x{program.hex()} is already published by {checksum_address(existing.developer)}"
             )
         if existing is None:
-            call, action = publish_call(program, royalty, metadata), "published"
+            call = publish_call(program, royalty, metadata)
+            action = "published"
         else:
-            call, action = set_royalty_call(program, royalty), "has a new royalty"
+            call = set_royalty_call(program, royalty)
+            action = "has a new royalty"
         result = await send_transaction(access, wallet.key, PROGRAM_REGISTRY, call)
     return {
         "program": "0x" + program.hex(),

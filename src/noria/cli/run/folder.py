@@ -77,7 +77,9 @@ class UnitFolder:
     ) -> None:
         self.source: FolderSource | None = None
         self.lookups: ScriptLookups | None = None
-        self._script, self._home, self._has_discarded = script, "", False
+        self._script = script
+        self._home = ""
+        self._has_discarded = False
         self._output_dir: OutputFolder | None = None
         self._output = ""
         if not names and (output_dir is None or not (script or native_bytes)):
@@ -170,7 +172,8 @@ class UnitFolder:
 
     def _place(self, script: Path) -> None:
         """Give the script its folder in the sandbox, so that paths from ``__file__`` work as here."""
-        parent, current = _real(script.parent), Path.cwd()
+        parent = _real(script.parent)
+        current = Path.cwd()
         parts = parent.relative_to(current).parts if parent.is_relative_to(current) else None
         is_inside = parts is not None and not set(parts[:1]) & set(RESERVED)
         name = "".join(f"{part}/" for part in parts or ()) if is_inside else f"{ELSEWHERE}/"

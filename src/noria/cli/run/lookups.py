@@ -23,7 +23,9 @@ class ScriptLookups:
     """Checks a script at `path`, and the arguments of its first calls. Each warning comes only once."""
 
     def __init__(self, script: Script, path: Path, source: FolderSource | None) -> None:
-        self._path, self._source, self._calls = path, source, 0
+        self._path = path
+        self._source = source
+        self._calls = 0
         self._names: set[str] = set()
         self._warned: set[type[Warning]] = set()
         self._sought = Sought()

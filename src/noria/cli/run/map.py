@@ -155,12 +155,15 @@ class LocalRunner(MapRunner):
         limits: UnitLimits,
         in_flight_max: int,
     ) -> None:
-        self._pool, self._runtime, self.folder = pool, runtime, folder
+        self._pool = pool
+        self._runtime = runtime
+        self.folder = folder
         self.program = folder.program(runtime.id)
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
         self.in_flight_max = in_flight_max
         self.failures = (MachineFailure,)
-        self.fuel, self.streams = limits.fuel, RandomStreams(limits.seed)
+        self.fuel = limits.fuel
+        self.streams = RandomStreams(limits.seed)
 
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""
@@ -251,8 +254,11 @@ class LineMap:
         counts: MapCounts,
         display: ProgressDisplay,
     ) -> None:
-        self.called, self.runner = called, runner
-        self.results, self.counts, self.display = results, counts, display
+        self.called = called
+        self.runner = runner
+        self.results = results
+        self.counts = counts
+        self.display = display
         self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
         self.bytes_in_flight = 0
         self._former_units = Repeats()

@@ -48,7 +48,8 @@ def run_program(
     InvalidProgram, MachineFailure, CacheFailure
         If the program could not run.
     """
-    module, output = read_module(path), task.output
+    module = read_module(path)
+    output = task.output
     given = read_input(task.input, INPUT_BYTES_MAX)
     source = _source(module, path.resolve())
     if source.id == pinned(SCIENCE).program_id:

@@ -127,11 +127,13 @@ class FileResults:
     def add(self, record: dict[str, Any]) -> None:
         """Append a result."""
         data = json.dumps(record).encode() + b"\n"
-        offset, view = self._end, memoryview(data)
+        offset = self._end
+        view = memoryview(data)
         with writing(self.path, _RESUME):
             while view:
                 written = os.pwrite(self._descriptor, view, offset)
-                offset, view = offset + written, view[written:]
+                offset = offset + written
+                view = view[written:]
         self._index(record, self._end, len(data))
         self._end = offset
 
@@ -222,7 +224,8 @@ class FileResults:
     def _index(self, record: dict[str, Any], start: int, size: int, *, is_earlier: bool = False) -> None:
         named = record.get("miners")
         miners = tuple(sys.intern(str(each)) for each in named) if isinstance(named, list) else ()
-        unit, has_files = record.get("unit", ""), isinstance(record.get("files"), list)
+        unit = record.get("unit", "")
+        has_files = isinstance(record.get("files"), list)
         self._entries[record["line"]] = Entry(
             unit, "error" in record, start, size, miners, is_earlier, has_files
         )

@@ -132,7 +132,8 @@ def decode_outcome(outcome: Outcome) -> CallResult:
         if has_exited(outcome.output):
             return CallResult(None, None, log)
         kind = error.kind.removeprefix("builtins:").replace(":", ".")
-        message, cause = error.message, error.__cause__
+        message = error.message
+        cause = error.__cause__
     except Exception as error:
         kind, message, cause = type(error).__qualname__, str(error), error.__cause__
         advice = NO_PACKAGES if type(error) is ModuleNotFoundError else _advice(error)

@@ -69,7 +69,8 @@ class _Commands(Mapping[str, Any]):
 
     def __getitem__(self, name: str) -> Any:
         path, _, attribute = self.table[name].target.partition(":")
-        module, holder = import_module(f"noria.cli.{path}"), typer.Typer(rich_markup_mode=self.markup)
+        module = import_module(f"noria.cli.{path}")
+        holder = typer.Typer(rich_markup_mode=self.markup)
         if isinstance(found := getattr(module, attribute), typer.Typer):
             holder.add_typer(found, name=name)
         elif hasattr(module, "app"):

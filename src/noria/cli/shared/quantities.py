@@ -79,7 +79,8 @@ def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX) -> in
         number = Decimal(text.strip())
         whole = int(number) if number.is_finite() and number.adjusted() < 30 else -1
     except InvalidOperation:
-        number, whole = Decimal(0), -1
+        number = Decimal(0)
+        whole = -1
     if whole != number or not 1 <= whole <= maximum:
         raise BadArgument(
             f"{option} {text} is not a whole number from 1 to {maximum}, such as 2000000 or 2e9"

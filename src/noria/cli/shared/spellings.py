@@ -72,7 +72,9 @@ def _split_aliases(option: TyperOption) -> list[TyperOption]:
         return []
     option.opts = [flag for flag in option.opts if flag not in alias.opts]
     option.secondary_opts = option.secondary_opts[:1]
-    alias.hidden, alias.expose_value, alias.required = True, False, False
+    alias.hidden = True
+    alias.expose_value = False
+    alias.required = False
     # The visible option converts and checks the value, so that an error names the current flag.
     alias.handle_parse_result = lambda ctx, opts, args: (None, args)  # type: ignore[method-assign]
     return [alias]

@@ -27,7 +27,8 @@ async def read_balance(node: str | None, owner: Address) -> tuple[Wei, list[dict
         try:
             # A refund between the reads would count twice, or not at all.
             for _ in range(3):
-                before, found = wei, await find_jobs(access, owner, ended=0)
+                before = wei
+                found = await find_jobs(access, owner, ended=0)
                 if (wei := await access.balance(owner)) == before:
                     break
         except UndecodableReturnData:
@@ -54,7 +55,8 @@ async def read_child_balance(
 
 
 def _locked(found: JobOnChain, parameters: Mapping[str, int]) -> dict[str, Any]:
-    command, due = f"`noria job cancel {found.job.number}`", found.refund_block
+    command = f"`noria job cancel {found.job.number}`"
+    due = found.refund_block
     if found.job.state is not JobState.CLOSING or due is None:
         returns = (
             "which is open: it closes when its program ends, or within a minute of a kill; "

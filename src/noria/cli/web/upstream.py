@@ -34,7 +34,8 @@ class Upstream:
         self._node = node
         self._access: RpcAccess | None = None
         self._opening: asyncio.Task[None] | None = None
-        self._problem, self._retry_at = "the node has closed the connection", 0.0
+        self._problem = "the node has closed the connection"
+        self._retry_at = 0.0
 
     @property
     def url(self) -> str | None:
@@ -77,13 +78,15 @@ class Visitor:
     """The context of one client's calls. Each subscription has its own connection to the node."""
 
     def __init__(self, upstream: Upstream, session: WebSocketSession | None = None) -> None:
-        self.upstream, self._session = upstream, session
+        self.upstream = upstream
+        self._session = session
         self._sockets: dict[str, NodeSocket] = {}
         self._subscribing = asyncio.Lock()
 
     async def subscribe(self, kind: str) -> str:
         """Relay the node's notifications, and disconnect the client if they end. Return the identifier."""
-        session, name = self._session, "0x" + secrets.token_hex(16)
+        session = self._session
+        name = "0x" + secrets.token_hex(16)
         if session is None:
             raise RpcError(METHOD_NOT_FOUND, "notifications not supported")
 

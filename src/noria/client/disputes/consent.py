@@ -59,7 +59,9 @@ def _has_terminal() -> bool:
 
 
 async def _confirm(question: str) -> bool:
-    loop, typed, terminal = asyncio.get_running_loop(), asyncio.Event(), sys.stdin.fileno()
+    loop = asyncio.get_running_loop()
+    typed = asyncio.Event()
+    terminal = sys.stdin.fileno()
     termios.tcflush(terminal, termios.TCIFLUSH)  # What was typed during the job is not an answer.
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     loop.add_reader(terminal, typed.set)

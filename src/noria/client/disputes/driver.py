@@ -55,8 +55,11 @@ class Pursuit:
         consent: Consent,
         say: Callable[[str], None],
     ) -> None:
-        self._access, self._wallet, self._stored = access, wallet, stored
-        self._consent, self._say = consent, say
+        self._access = access
+        self._wallet = wallet
+        self._stored = stored
+        self._consent = consent
+        self._say = say
         self._evidence = journal.evidence(stored.id)
         self._lock_path = journal.path.with_name(journal.path.name + "-disputes.lock")
         self._sender = TransactionSender(access, wallet.key)
@@ -121,7 +124,8 @@ class Pursuit:
                 await asyncio.sleep(self._slot_seconds)
             head = (await self._access.head()).number
             disputes = await self._read()
-            steps, self._problem = list[Send | Wait](), ""
+            steps = list[Send | Wait]()
+            self._problem = ""
             for dispute in disputes:
                 step = next_step(dispute, head) or await self._opening(dispute)
                 if isinstance(step, Send) and _is_hopeless(errors := self._failures[step.data]):
@@ -145,7 +149,8 @@ class Pursuit:
                 await self._ask_user(dispute)
 
     async def _opening(self, dispute: Dispute) -> Send | Wait | None:
-        evidence, allowed = dispute.evidence, self._allowed.get(_subject(dispute))
+        evidence = dispute.evidence
+        allowed = self._allowed.get(_subject(dispute))
         if dispute.state is not State.READY or allowed is None:
             return None
         assert dispute.stakes is not None
@@ -185,7 +190,8 @@ class Pursuit:
             self._failures[step.data].append(error)
 
     async def _wait(self, head: int, steps: list[Send | Wait]) -> None:
-        facts, until = self._access.facts, head + POLL_BLOCKS
+        facts = self._access.facts
+        until = head + POLL_BLOCKS
         # The winners of a slot are Poisson-distributed, and one of them extends the chain.
         block_seconds = self._slot_seconds / -math.expm1(
             -facts.number("win_numerator") / facts.number("win_denominator")
@@ -200,13 +206,15 @@ class Pursuit:
         await self._reach(max(until, head + 1))
 
     async def _reach(self, block: int) -> None:
-        number, limit = (await self._access.head()).number, STALL_SLOTS * self._slot_seconds
+        number = (await self._access.head()).number
+        limit = STALL_SLOTS * self._slot_seconds
         deadline = loop_time() + limit
         while number < block:
             if loop_time() >= deadline:
                 raise self._stopped(f"the chain has made no block for {format_duration(limit)}")
             if (newest := (await self._access.wait_head(number, 4 * self._slot_seconds)).number) > number:
-                number, deadline = newest, loop_time() + limit
+                number = newest
+                deadline = loop_time() + limit
 
     def _say_once(self, text: str, detail: str = "") -> None:
         if text not in self._said:

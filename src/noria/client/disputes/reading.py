@@ -148,7 +148,8 @@ async def _read_convicted(
     if (case := await views.read_case(access, conviction.case)) is None:
         raise ChainAccessError("the chain reorganised while a conviction was read: try again")
     piece = next((each for each in pieces if each.receipt.unit_id == case.unit_id), pieces[0])
-    is_own, rules = case.asker == stakes.requester, stakes.rules
+    is_own = case.asker == stakes.requester
+    rules = stakes.rules
     reward = await _read_reward(access, rules, piece.receipt, case) if is_own else rules.fixed // 2
     dispute = Dispute(
         evidence=piece, state=State.CONVICTED, stakes=stakes, case=case, conviction=conviction, reward=reward

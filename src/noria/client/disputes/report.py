@@ -22,7 +22,9 @@ _FINDINGS: Final = {
 
 def story(dispute: Dispute) -> list[str]:
     """Return sentences that say what happened, what it has cost or paid, and what is possible now."""
-    receipt, stakes, case = dispute.evidence.receipt, dispute.stakes, dispute.case
+    receipt = dispute.evidence.receipt
+    stakes = dispute.stakes
+    case = dispute.case
     finding = _FINDINGS.get(dispute.evidence.basis, "differs from another miner's")
     lines = [
         f"Miner {checksum_address(receipt.miner)} signed a result for unit {receipt.unit_id.hex()[:8]} "
@@ -68,7 +70,8 @@ def advice(dispute: Dispute) -> list[str]:
 
 def dispute_values(dispute: Dispute) -> dict[str, Any]:
     """Return a dispute as JSON values, without its input."""
-    receipt, stakes = dispute.evidence.receipt, dispute.stakes
+    receipt = dispute.evidence.receipt
+    stakes = dispute.stakes
     amounts = {
         "refund_wei": stakes.refund if stakes else None,
         "refunded_wei": dispute.conviction.refunded if dispute.conviction else None,
@@ -91,7 +94,8 @@ def dispute_values(dispute: Dispute) -> dict[str, Any]:
 
 
 def _offer(dispute: Dispute, stakes: Stakes) -> list[str]:
-    evidence, rules = dispute.evidence, stakes.rules
+    evidence = dispute.evidence
+    rules = stakes.rules
     lines = [
         f"A case publishes this unit's input ({evidence.input_bytes:,} bytes of your code and data) "
         f"for ever, and needs a deposit of {short_amount(dispute.deposit)} outside the job's budget.",

@@ -30,7 +30,9 @@ class Wait:
 
 def next_step(dispute: Dispute, head: int) -> Send | Wait | None:
     """Return what advances a dispute at block `head`, apart from opening a case."""
-    receipt, stakes, case = dispute.evidence.receipt, dispute.stakes, dispute.case
+    receipt = dispute.evidence.receipt
+    stakes = dispute.stakes
+    case = dispute.case
     if stakes is None or case is None:
         return None
     name = f"case {case.number}"

@@ -75,7 +75,8 @@ def _arrays(first: Any, second: Any, place: str, compare: Compare) -> Findings:
         for name in first.dtype.names:
             yield from _arrays(first[name], second[name], f"{place}[{name!r:.40}]", compare)
         return
-    one, two = numpy.asarray(first).ravel(), numpy.asarray(second).ravel()
+    one = numpy.asarray(first).ravel()
+    two = numpy.asarray(second).ravel()
     if one.dtype == two.dtype and one.tobytes() == two.tobytes():
         return
 

@@ -212,7 +212,8 @@ def _make_calls(
         for call in calls:
             # The function may change its argument.
             argument = _text(call.argument)
-            result, error = None, None
+            result = None
+            error = None
             try:
                 result = function(call.argument)
             except BaseException as raised:

@@ -81,7 +81,8 @@ class Estimate:
         return calls * self.seconds.mean / min(self.workers, max(1, calls))
 
     def __str__(self) -> str:
-        fuel, seconds = self.fuel, self.seconds
+        fuel = self.fuel
+        seconds = self.seconds
         compared = "" if self.comparison is None else f"\n{self.comparison}"
         return (
             f"{self.function}, {self.calls} calls: "

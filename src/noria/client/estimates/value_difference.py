@@ -137,7 +137,8 @@ class _Comparer:
         ):
             return found
         try:
-            one, two = first.__reduce_ex__(4), second.__reduce_ex__(4)
+            one = first.__reduce_ex__(4)
+            two = second.__reduce_ex__(4)
         except Exception:
             # Locks, functions and the like have no parts.
             return whole if _differ(first, second) else None

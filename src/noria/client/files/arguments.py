@@ -42,7 +42,8 @@ def paths_in(values: Iterable[object]) -> list[Path]:
             level = list(new.values())
         if any(issubclass(kind, dict) for kind in nested):
             level += [value.values() for value in level if isinstance(value, dict)]
-        level, depth = list(chain.from_iterable(level)), depth + 1
+        level = list(chain.from_iterable(level))
+        depth = depth + 1
     return list(found)
 
 

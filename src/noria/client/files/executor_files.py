@@ -86,7 +86,8 @@ class ExecutorFiles:
             raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
         self._has_folder = files is not None or output is not None
         bytes_max = SEALED_FOLDER_BYTES_MAX if is_confidential else bytes_max
-        self._is_confidential, self._bytes_max = is_confidential, bytes_max
+        self._is_confidential = is_confidential
+        self._bytes_max = bytes_max
         self._base = Path.cwd() if files else Path()
         self._names = [_relative(name, self._base) for name in files or ()]
         self.output = None if output is None else OutputFolder(output)
@@ -107,7 +108,9 @@ class ExecutorFiles:
 
     def fix(self, source: FolderSource) -> None:
         """Give every later call this folder, in place of ``files=``. A command lists its files only once."""
-        self._has_folder, self._names, self._least = True, [], source
+        self._has_folder = True
+        self._names = []
+        self._least = source
 
     def has_folder(self, kind: Hashable) -> bool:
         """Whether even the calls of this kind that have no paths start with a folder."""
@@ -133,7 +136,8 @@ class ExecutorFiles:
         FileChanged
             If a file changes while it is hashed.
         """
-        positional, named = tuple(positional), dict(named or {})
+        positional = tuple(positional)
+        named = dict(named or {})
         if not self._names and not paths_in((*positional, *named.values())):
             return positional, named, self.unit(kind, self._empty, {}, calls, has_future=has_future)
         snapshot = self.snapshot()
@@ -159,7 +163,8 @@ class ExecutorFiles:
     def program(self, *, has_future: bool = True) -> UnitFiles:
         """Return the files of a WASI program's unit, which never gets a second attempt. See `call`."""
         files = self.call(None, has_future=has_future)[2]
-        files.is_python, files.on_scratch = False, None
+        files.is_python = False
+        files.on_scratch = None
         return files
 
     def attach(self, snapshot: Snapshot, positional: tuple[Any, ...], named: dict[str, Any]) -> Attached:

@@ -36,7 +36,9 @@ class MapFiles:
         kind: Hashable,
         calls: list[Arguments] | Iterator[Arguments],
     ) -> None:
-        self._files, self._function, self._kind = files, function, kind
+        self._files = files
+        self._function = function
+        self._kind = kind
         self._snapshot = snapshot = files.snapshot()
         self._own: dict[int, tuple[Snapshot, Mounts] | Exception] = {}
         """By position: the calls that have files of their own and no unit yet."""

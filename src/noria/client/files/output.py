@@ -89,7 +89,8 @@ class OutputFolder:
             If the disk stays full, or fails otherwise.
         """
         wanted = saved_names(files)
-        hidden, code = files.keys() - wanted, [name for name, path in wanted.items() if name != path]
+        hidden = files.keys() - wanted
+        code = [name for name, path in wanted.items() if name != path]
         suffix = f".{unit.hex()[:UNIT_DIGITS]}"
         with self._lock:
             for name in wanted.values():
@@ -157,7 +158,8 @@ class OutputFolder:
     def _parent(self, name: str, suffix: str) -> Iterator[tuple[int, list[str]]]:
         """Open a file's folder step by step, so that no link can slip in. Yield it and its names."""
         self.path.mkdir(parents=True, exist_ok=True)
-        folder, parts = os.open(self.path, DIRECTORY | os.O_NOFOLLOW), []
+        folder = os.open(self.path, DIRECTORY | os.O_NOFOLLOW)
+        parts = []
         try:
             for part in name.split("/")[:-1]:
                 with suppress(FileNotFoundError):
@@ -165,7 +167,8 @@ class OutputFolder:
                         part = _suffixed(part, suffix)
                 with suppress(FileExistsError):
                     os.mkdir(part, dir_fd=folder)
-                outer, folder = folder, os.open(part, DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+                outer = folder
+                folder = os.open(part, DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
                 os.close(outer)
                 parts.append(part)
             yield folder, parts

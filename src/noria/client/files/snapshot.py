@@ -40,7 +40,8 @@ class Snapshot:
 
     def __init__(self, names: Sequence[Path], base: Path, bytes_max: int) -> None:
         self._trees: dict[Path, Tree] = {}
-        self._base, self._bytes_max = base, bytes_max
+        self._base = base
+        self._bytes_max = bytes_max
         self.shared: Mounts = {"/".join(name.parts): scan(name, base, bytes_max) for name in names}
         self._shared_files = _files_of(self.shared)
         self._shared_size = sum(file.size for file in self._shared_files.values())

@@ -98,7 +98,8 @@ def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
         remedy += ". NativeExecutor takes more, but verifies nothing" * (bytes_max == FOLDER_BYTES_MAX)
         call = "a call"
         if bytes_max == SEALED_FOLDER_BYTES_MAX:
-            call, remedy = "a confidential call", f"compress them, for example as .csv.gz, or {remedy}"
+            call = "a confidential call"
+            remedy = f"compress them, for example as .csv.gz, or {remedy}"
         raise refusal(what, f"{call} gets at most {bytes_max >> 20:,} MiB of files", remedy)
 
 

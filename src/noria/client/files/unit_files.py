@@ -118,7 +118,9 @@ class UnitFiles:
 
     def for_rerun(self) -> UnitFiles:
         """Return the files of this attempt's rerun after an audit, which gets no second attempt."""
-        source, is_python, classes = self.source and SCRATCH, self.is_python, self.classes
+        source = self.source and SCRATCH
+        is_python = self.is_python
+        classes = self.classes
         return UnitFiles(source, self.deliver, self.on_scratch, is_python=is_python, classes=classes)
 
     def stdout(self, outcome: Outcome) -> Outcome:

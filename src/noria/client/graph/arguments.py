@@ -60,7 +60,8 @@ class OpenArguments:
         ArchiveTooLarge
             If they are too large.
         """
-        function, plan = prepare(fn), self._plan
+        function = prepare(fn)
+        plan = self._plan
         assert plan is not None
         if _is_plain(plan, _held(function)):
             return function, partial(_filled, copied(plan, {}))

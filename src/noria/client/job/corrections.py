@@ -139,15 +139,19 @@ class Corrector:
     __slots__ = ("_conclude", "_corrections", "_files", "_future", "_name", "_origin", "is_superseded")
 
     def __init__(self, corrections: Corrections, origin: Origin, future: AnyNetworkFuture) -> None:
-        self._corrections, self._origin, self._future = corrections, origin, weakref.ref(future)
+        self._corrections = corrections
+        self._origin = origin
+        self._future = weakref.ref(future)
         self._name, self._conclude = future.decoder()
-        self._files, self.is_superseded = future.unit_files.for_rerun(), False
+        self._files = future.unit_files.for_rerun()
+        self.is_superseded = False
 
     def __call__(self, rerun: Rerun) -> None:
         """Record the calls whose results have changed or are now unknown."""
         if self.is_superseded:
             return
-        origin, former = self._origin, rerun.former
+        origin = self._origin
+        former = rerun.former
         again: AnyNetworkFuture = NetworkFuture(self._name, self._conclude, replace(self._files))
         again.submission = origin.submission
         if isinstance(rerun.result, Exception):
@@ -161,7 +165,8 @@ class Corrector:
         if rerun.is_confirmed:
             return
         old, old_files = self._old_endings(former)
-        new, files = origin.endings(again.result), again.unit_files.returned
+        new = origin.endings(again.result)
+        files = again.unit_files.returned
         self._compare(old, new, 0, files, is_void=files != old_files)
         self._continue(old, len(new))
 

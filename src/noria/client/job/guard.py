@@ -74,7 +74,8 @@ def guarded(wallet: Wallet, config: JobConfig, journal: JobJournal) -> Iterator[
 
 @contextmanager
 def _guard(order: bytes) -> Iterator[None]:
-    root, owner = Path(noria.__file__).resolve().parent.parent, os.getpid()
+    root = Path(noria.__file__).resolve().parent.parent
+    owner = os.getpid()
     reading, writing = os.pipe()
     _PIPES.add(writing)
     process = None

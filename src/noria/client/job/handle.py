@@ -23,7 +23,9 @@ class JobHandle:
     """The job behind an `Executor`. Thread-safe."""
 
     def __init__(self, job_thread: JobThread, corrections: Corrections, graph: TaskGraph) -> None:
-        self._job_thread, self._corrections, self._graph = job_thread, corrections, graph
+        self._job_thread = job_thread
+        self._corrections = corrections
+        self._graph = graph
         self._snapshot = job_thread.view
         self.disputes_at_shutdown = True
         """If false, the owner calls `dispute` later, for example after saving the results."""
@@ -73,7 +75,8 @@ class JobHandle:
 
     def dispute(self, *, is_interrupted: bool = False) -> None:
         """Take the closed job's liars to court, if the settings allow it, and print the outcome."""
-        thread, view = self._job_thread, self._snapshot()
+        thread = self._job_thread
+        view = self._snapshot()
         if not view.invalid or view.confidential or thread.row is None:
             return
         if is_interrupted:

@@ -37,7 +37,9 @@ class JobInputs:
     """Builds the inputs of one job's units. Any thread may call the methods."""
 
     def __init__(self, job_thread: JobThread, choice: RuntimeChoice, objects: ReturnedObjects) -> None:
-        self._job_thread, self._choice, self._objects = job_thread, choice, objects
+        self._job_thread = job_thread
+        self._choice = choice
+        self._objects = objects
         self._lock = threading.Lock()
         self._shared = SharedParts()
         self._prefixes: weakref.WeakKeyDictionary[PreparedFunction, Part] = weakref.WeakKeyDictionary()

@@ -40,7 +40,9 @@ class JobLifetime:
     ) -> None:
         self.owner = os.getpid()
         self.calls = Submissions(job.close, files)
-        self._job, self._console, self._summary = job, console, summary
+        self._job = job
+        self._console = console
+        self._summary = summary
         if console is not None:
             self.calls.show(ProgressBar(partial(_progress, self.calls.counter, job), console))
         # A garbage-collected executor finishes its calls and closes its job.

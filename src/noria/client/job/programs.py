@@ -71,7 +71,9 @@ def given_program(program: Program) -> GivenProgram:
     if isinstance(program, bytes):
         if len(program) == _ID_BYTES:
             return GivenProgram(ProgramId(Hash32(program)), f"0x{program.hex()[:16]}")
-        module, name, path = program, "", None
+        module = program
+        name = ""
+        path = None
     elif isinstance(program, str) and _ID.fullmatch(program):
         return GivenProgram(ProgramId(Hash32(bytes.fromhex(program[2:]))), program[:18])
     else:

@@ -107,7 +107,9 @@ async def close_orphaned_jobs(
                     journal.release(stored.id)
                 state, message, number = await end_stored_job(access, chain, stored)
             except (ChainAccessError, JournalError) as error:
-                state, message, number = stored.state, f"it could not be ended: {error}", stored.number
+                state = stored.state
+                message = f"it could not be ended: {error}"
+                number = stored.number
             # Update the row even after a failure, so that other jobs go first next time.
             with suppress(JournalError):
                 journal.set_state(stored.id, state, number)
@@ -236,7 +238,8 @@ async def _find(access: RequesterAccess, stored: StoredJob) -> Job | None:
 async def _scan(access: LightAccess, key: Address, first_block: int) -> Job | None:
     """Search the proven jobs since a block. A node that withheld an event would strand the job's budget."""
     count = await read_job_count(access)
-    low, high = 1, count + 1
+    low = 1
+    high = count + 1
     while low < high:
         middle = (low + high) // 2
         job = await read_job(access, middle)

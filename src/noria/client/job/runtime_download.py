@@ -138,7 +138,8 @@ async def _from_peer(
     transport: Transport, contact: MinerContact, name: BlobName, path: Path, progress: Progress
 ) -> None:
     """Download from one miner, over further circuits for as long as each brings new pieces."""
-    peer, received = PeerId(contact.peer), 0
+    peer = PeerId(contact.peer)
+    received = 0
     async with asyncio.timeout(IDLE_SECONDS) as idle:
 
         def on_piece(pieces: int, count: int) -> None:

@@ -92,12 +92,15 @@ def settings_of(
     warns_of_waits: bool,
 ) -> JobThreadSettings:
     """Apply defaults to the user's options; raise `ValueError` if one is invalid."""
-    fuel_limit, miners = options.get("fuel_limit"), options.get("miners")
-    deadline, max_price = options.get("deadline"), options.get("max_price")
+    fuel_limit = options.get("fuel_limit")
+    miners = options.get("miners")
+    deadline = options.get("deadline")
+    max_price = options.get("max_price")
     patience = options.get("patience", PATIENCE_SECONDS)
     if fuel_limit is not None and not 0 < fuel_limit <= FUEL_MAX:
         raise InvalidOption("fuel_limit", f"must be 1 to {FUEL_MAX}, not {fuel_limit}")
-    rule, replicas = _rule_of(options, program, runtime), options.get("replicas")
+    rule = _rule_of(options, program, runtime)
+    replicas = options.get("replicas")
     audit = _audit_of(options)
     if (rule is not None or audit) and replicas is None and options.get("confidence") is None:
         replicas = 1

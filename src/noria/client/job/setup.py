@@ -118,10 +118,12 @@ class Connected:
         facts = self.access.facts
         if isinstance(self.access, TrailingAccess):
             # A light client asks for the draw only when the opening is confirmed.
-            slot, lag = self.access.slot, self.access.confirmation_seconds // facts.number("slot_seconds")
+            slot = self.access.slot
+            lag = self.access.confirmation_seconds // facts.number("slot_seconds")
         else:
             try:
-                slot, lag = await self.access.ask("noria_slot", kind=int), 0
+                slot = await self.access.ask("noria_slot", kind=int)
+                lag = 0
             except ChainAccessError:
                 return  # Opening the job will report the node's failure.
         for later in range(lag + 1):

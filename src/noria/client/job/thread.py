@@ -125,7 +125,8 @@ class JobThread:
     """
 
     def __init__(self, settings: JobThreadSettings, is_paused: Callable[[], bool] = bool) -> None:
-        self.settings, self._is_paused = settings, is_paused
+        self.settings = settings
+        self._is_paused = is_paused
         self.owner = os.getpid()
         self._lock = threading.Lock()
         self._room = threading.Condition(self._lock)
@@ -237,7 +238,8 @@ class JobThread:
             self._count_waiting(sizes, 1)
             self._live[unit] = _Submission(queued, owner)
             self._new.append(queued)
-            is_urgent, is_first = self._waiting_units <= BACKLOG_UNITS, len(self._new) == 1
+            is_urgent = self._waiting_units <= BACKLOG_UNITS
+            is_first = len(self._new) == 1
         loop = self._threads.loop
         if is_urgent:
             loop.call_soon_threadsafe(self._add_new)
@@ -298,7 +300,8 @@ class JobThread:
 
     def _add_new(self) -> None:
         with self._lock:
-            new, self._new = self._new, []
+            new = self._new
+            self._new = []
         for unit in new:
             self._add(unit)
 
@@ -322,7 +325,8 @@ class JobThread:
             tasks.cancel()
 
     async def _run_job(self, tasks: BackgroundTasks) -> None:
-        settings, connected = self.settings, self._connected
+        settings = self.settings
+        connected = self._connected
         try:
             # After a failure, the next unit repeats these steps.
             self._journal = self._journal or JobJournal()
@@ -345,7 +349,8 @@ class JobThread:
             await self._runner.run()
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[_Runner, JobConfig]:
-        settings, connected = self.settings, self._connected
+        settings = self.settings
+        connected = self._connected
         self._local_runs = local_execution_for(self.program.source, self.job_key)
         config = await job_config(connected, self.program, settings)
         self.has_wages = await connected.has_wages()
@@ -389,7 +394,8 @@ class JobThread:
             runner.add(unit)
 
     def _take_early(self) -> list[WorkUnit]:
-        early, self._early = self._early, []
+        early = self._early
+        self._early = []
         return early
 
     async def _recover_orphans(self, journal: JobJournal) -> None:
@@ -486,7 +492,8 @@ class JobThread:
             Also stop running units.
         """
         with self._room:
-            was_closed, self._is_closed = self._is_closed, True
+            was_closed = self._is_closed
+            self._is_closed = True
             live = [submission.owner for submission in self._live.values()]
             self._room.notify_all()
         if cancel_queued:

@@ -221,7 +221,8 @@ class ChunkFuture(Future[Chunk]):
             if not self._left:
                 self._end(self._last_error)
                 return
-            calls, parts = self._left.pop(0), 2
+            calls = self._left.pop(0)
+            parts = 2
             self._on_position(len(self._results))
             try:
                 self._inner = self._start_unit(
@@ -297,7 +298,8 @@ class ChunkFuture(Future[Chunk]):
         with self._lock:
             self._inner = None
             self._left.clear()
-            results, self._results = self._results, []
+            results = self._results
+            self._results = []
         if self.set_running_or_notify_cancel():
             self.set_result(([] if error is not None and self._is_fixed else results, error))
 

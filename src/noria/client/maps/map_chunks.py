@@ -37,8 +37,12 @@ class MapChunks:
         *,
         is_expected: bool,
     ) -> None:
-        self._base, self._inputs, self._function = base, inputs, function
-        self._kind, self._files, self._is_expected = kind, files, is_expected
+        self._base = base
+        self._inputs = inputs
+        self._function = function
+        self._kind = kind
+        self._files = files
+        self._is_expected = is_expected
         self._submission = base.corrections.next_submission()
         self.sizer = ChunkSizer(base.job_thread.facts.number("unit_fuel_max"))
 

@@ -178,7 +178,8 @@ def _is_usable(url: str, source: str) -> bool:
 async def finality_problem(access: RequesterAccess) -> str:
     """Return a warning if finality has stopped; empty if it continues or the node does not say."""
     if isinstance(access, TrailingAccess):
-        observer, lag = "this machine", access.finality_lag_epochs
+        observer = "this machine"
+        lag = access.finality_lag_epochs
     else:
         try:
             async with asyncio.timeout(ADVISORY_SECONDS):

@@ -207,7 +207,8 @@ class RpcAccess:
 
     async def close(self) -> None:
         """Close the connection."""
-        socket, self._socket = self._socket, None
+        socket = self._socket
+        self._socket = None
         if socket is not None:
             await socket.close()
 
@@ -425,7 +426,9 @@ class RpcAccess:
                 raise (failed.errors[0] if len(urls) == 1 else NodeUnreachable(str(failed))) from None
             if lost not in (None, socket.url):
                 LOGGER.info("lost the node at %s; continuing with %s", lost, socket.url)
-            self._socket, self.url, self._genesis_root = socket, socket.url, facts.genesis_root
+            self._socket = socket
+            self.url = socket.url
+            self._genesis_root = facts.genesis_root
             self._facts = self._facts or facts
             await socket.follow_heads(self._on_head)
             return socket

@@ -49,7 +49,8 @@ class Purchases:
     """The questions of one account on one chain. Several processes may use them at once."""
 
     def __init__(self, chain: Hash32, account: Address) -> None:
-        self._chain, self._account = chain, account
+        self._chain = chain
+        self._account = account
         self.folder = (
             user_data_path("noria", appauthor=False) / "questions" / chain[:16].hex() / account.hex()
         )

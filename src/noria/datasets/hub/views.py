@@ -103,7 +103,8 @@ async def read_request(access: ChainAccess, id: Hash32) -> Request | None:
 async def read_final_requests(access: ChainAccess, set: Hash32, after: int) -> list[Request]:
     """Return up to `PAGE` requests from final blocks, with the numbers that follow `after`, in any state."""
     # Finality comes first: a request that was read earlier could be one of a lost branch.
-    final, found = await access.finalised_number(), []
+    final = await access.finalised_number()
+    found = []
     for number in range(after + 1, after + 1 + PAGE):
         request = await read_request(access, await _read(access, "request_at", set, number))
         if request is None or request.asked_block > final or (request.set, request.number) != (set, number):

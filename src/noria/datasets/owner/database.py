@@ -260,7 +260,8 @@ class Database:
         """Store a question's outcome unless it has one. With `review` it waits for a person or a check."""
         question = permit.key, permit.script_hash, json.dumps(permit.arguments)
         run = ran.result, ran.log.encode(errors="replace").decode(), ran.fuel, json.dumps(ran.enclaves)
-        state, may_differ = "waiting" if review else "released", bool(ran.result and ran.warnings)
+        state = "waiting" if review else "released"
+        may_differ = bool(ran.result and ran.warnings)
         self._execute(
             "INSERT OR IGNORE INTO outcomes VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             (*question, *run, str(ran.cost), state, permit.fuel, may_differ),

@@ -26,7 +26,8 @@ async def sign_post(
     suffices. A new one waits until no other transaction of the account could hold it up. Empty `data`
     cancels `former`. Raises `InsufficientFunds`, so that no node sees an answer that it cannot include.
     """
-    nonce, tip = await access.mined_nonce(key.address), await access.tip()
+    nonce = await access.mined_nonce(key.address)
+    tip = await access.tip()
     base_fee = (await access.head()).base_fee
     fee = 2 * base_fee + tip
     fields = cast("list[bytes]", rlp.decode(former[1:])) if former else []
@@ -34,7 +35,9 @@ async def sign_post(
     if old_nonce == nonce or (old_nonce > nonce and not data):
         if fields[7] == data and old_tip >= tip and old_fee >= base_fee + tip:
             return former
-        nonce, tip, fee = old_nonce, max(tip, bumped(old_tip)), max(fee, bumped(old_fee))
+        nonce = old_nonce
+        tip = max(tip, bumped(old_tip))
+        fee = max(fee, bumped(old_fee))
     elif not data or await access.nonce(key.address) > nonce:
         return None
     to, gas = (DATA_MARKET, gas) if data else (key.address, CANCEL_GAS)

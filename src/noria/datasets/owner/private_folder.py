@@ -27,7 +27,8 @@ from noria.primitives.types import Address, Hash32
 from noria.work.files.source import FolderSource
 from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
 
-_SECRETS, _RULES = "secrets.json", "rules.toml"
+_SECRETS = "secrets.json"
+_RULES = "rules.toml"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +70,8 @@ class PrivateFolder:
     def listing(self) -> Listing:
         """Return the content of the ``.dataset`` file."""
         sample = {name: file.read_bytes() for name, file in list_files(self.path / "sample").items()}
-        rules, public = self.rules, (self.chain, self.owner, self.data_hash, public_key(self.secret_key))
+        rules = self.rules
+        public = (self.chain, self.owner, self.data_hash, public_key(self.secret_key))
         return Listing(rules.name, *public, rules.result_bytes, sample, price=rules.price)
 
     def database(self) -> Database:
@@ -129,7 +131,8 @@ def create_folder(
     DataError
         If the data is too large, or another data set has the name.
     """
-    (rules, text), files = read_rules(rules_file), list_files(data)
+    rules, text = read_rules(rules_file)
+    files = list_files(data)
     if rules.enclave and sum(file.stat().st_size for file in files.values()) > SEALED_FOLDER_BYTES_MAX:
         raise DataError(
             f"{data} is larger than the {SEALED_FOLDER_BYTES_MAX >> 20} MiB that an enclave takes: pack the "
@@ -140,7 +143,8 @@ def create_folder(
             f"{parent} lies inside the data, which scripts read: name another place with --folder"
         )
     parent.mkdir(0o700, parents=True, exist_ok=True)
-    path, partial = parent / rules.name, parent / f".{rules.name}.partial"
+    path = parent / rules.name
+    partial = parent / f".{rules.name}.partial"
     with (parent / f".{rules.name}.lock").open("a") as lock:
         if not try_lock(lock):
             raise DataError(f"another command is publishing {rules.name}: wait until it ends")

@@ -88,8 +88,13 @@ class Service:
         say: Callable[[str], None],
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._folder, self._database, self._access, self._key = folder, database, access, key
-        self._run, self._say, self._clock = run, say, clock
+        self._folder = folder
+        self._database = database
+        self._access = access
+        self._key = key
+        self._run = run
+        self._say = say
+        self._clock = clock
         self._job: tuple[Entry, Permit, asyncio.Future[Outcome]] | None = None
         self._checker = Checker(folder, database)
         self._last = database.last_entry()
@@ -106,7 +111,8 @@ class Service:
 
         Raises `DataError` if a single pass waits too long for the chain.
         """
-        known, self._is_once = await self._asked(), once
+        known = await self._asked()
+        self._is_once = once
         try:
             while True:
                 try:
@@ -135,8 +141,10 @@ class Service:
         """Log the new final requests, and take each unfinished one as far as it can go."""
         self._collect()
         self._checker.collect()
-        head, final = await self._access.head(), await self._access.finalised_number()
-        self._head_number, self._head_time = head.number, head.timestamp
+        head = await self._access.head()
+        final = await self._access.finalised_number()
+        self._head_number = head.number
+        self._head_time = head.timestamp
         await self._read_new()
         self._revive()
         self._crowd, self._is_busy = set(), self._has_more
@@ -237,7 +245,8 @@ class Service:
         self._save(entry, state=request.state.name.lower(), paid=paid, raw=b"")
 
     async def _open(self, request: Request) -> Question | None:
-        sealed, chain = await read_question(self._access, request), self._access.genesis_root
+        sealed = await read_question(self._access, request)
+        chain = self._access.genesis_root
         with suppress(BadEnvelope):
             return open_question(sealed, self._folder.secret_key, chain, request.set, request.asker)
         return None
@@ -249,12 +258,15 @@ class Service:
 
     async def _post(self, entry: Entry, request: Request) -> None:
         """Send the stored reply. If there is none yet, seal one and store it first."""
-        sealed, is_answer, size = entry.reply, entry.sent, self._folder.rules.result_bytes
+        sealed = entry.reply
+        is_answer = entry.sent
+        size = self._folder.rules.result_bytes
         reply = None
         if not sealed:
             if (reply := self._decide(entry)) is None:
                 return
-            question, is_answer = await self._open(request), reply.outcome != "refused"
+            question = await self._open(request)
+            is_answer = reply.outcome != "refused"
             key = question.reply_key if question else public_key(new_key())
             sealed = seal_reply(reply, key, self._access.genesis_root, request.id, size)
         data = (answer_call if is_answer else refuse_call)(request.id, sealed)
@@ -357,12 +369,14 @@ class Service:
         """Store the outcome of a run that has ended."""
         if self._job is None or not self._job[2].done():
             return
-        (entry, permit, job), self._job = self._job, None
+        entry, permit, job = self._job
+        self._job = None
         entry = self._reload(entry)
         if error := job.exception():
             self._fail(entry, permit, error, RETRY_SECONDS)
             return
-        ran, state = job.result(), "seen" if entry.state == "running" else entry.state
+        ran = job.result()
+        state = "seen" if entry.state == "running" else entry.state
         with transaction(self._database.connection):
             rules = self._database.rules_in_force(self._folder.rules)
             self._database.store(permit, ran, rules.review or rules.smallest_group is not None)
@@ -386,7 +400,8 @@ class Service:
         return self._database.entry(entry.request, entry.question) or entry
 
     def _save(self, entry: Entry, **changes: Any) -> Entry:
-        new, old = replace(entry, **changes), self._database.entry(entry.request, entry.question)
+        new = replace(entry, **changes)
+        old = self._database.entry(entry.request, entry.question)
         if new != old:
             self._database.save(new)
         if old is None or new.state != old.state:

@@ -109,7 +109,8 @@ class DevChain(ExecutionChain):
     def _begin(self) -> None:
         """Set everything that follows from the specification and the head."""
         self._dev = DevWriter(self.engine, self.spec.timestamp)
-        is_new, base_fee = self.engine.is_fork or self.pool_head.number == 0, self.rules.base_fee
+        is_new = self.engine.is_fork or self.pool_head.number == 0
+        base_fee = self.rules.base_fee
         self._settings = BlockSettings(
             gas_limit=self.spec.gas_limit, base_fee=base_fee if is_new else None, stays_free=base_fee == 0
         )
@@ -250,7 +251,8 @@ class DevChain(ExecutionChain):
         return progress
 
     async def _mine(self, timestamp: int | None, empty: bool, write: _Write) -> tuple[Header, bool]:
-        parent, settings = self.pool_head, self._settings
+        parent = self.pool_head
+        settings = self._settings
         if timestamp is not None:
             # A caller's mistake is no failure of the block.
             self.clock.next_timestamp(parent.timestamp, timestamp)
@@ -310,7 +312,8 @@ class DevChain(ExecutionChain):
 
     async def pending_block(self) -> PendingBlock:
         """Build the next block from the mempool, without storing it."""
-        parent, settings = self.pool_head, self._settings
+        parent = self.pool_head
+        settings = self._settings
         at = self.clock.next_timestamp(parent.timestamp)
         candidates = self._candidates(settings.base_fee_after(parent), settings.gas_limit)
         state = self._dev.engine.state_version(parent.hash)
@@ -428,7 +431,8 @@ class DevChain(ExecutionChain):
         change = await write(store, self.mempool.senders())
         while self._snapshots.popitem()[0] != number:
             pass
-        self.clock, self.settings = snapshot.clock(), snapshot.settings
+        self.clock = snapshot.clock()
+        self.settings = snapshot.settings
         self._adopt(change)
         return True
 

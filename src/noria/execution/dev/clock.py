@@ -72,7 +72,8 @@ class DevClock:
             If the timestamp exceeds `TIMESTAMP_MAX`.
         """
         self.continue_from(checked_timestamp(timestamp, 0))
-        self._next, self._is_set = None, True
+        self._next = None
+        self._is_set = True
 
     def set_next(self, timestamp: int, *, parent: int) -> None:
         """Set the next block's timestamp. The clock continues from there.
@@ -117,7 +118,8 @@ class DevClock:
 
     def save(self) -> Callable[[], DevClock]:
         """Return a function that gives a clock with the present time and settings, however late it runs."""
-        saved, now = copy.copy(self), self.now()
+        saved = copy.copy(self)
+        now = self.now()
 
         def restore() -> DevClock:
             saved.continue_from(now)

@@ -132,6 +132,7 @@ class DevWriter:
         for timestamp in timestamps:
             block = self.draft(head, timestamp, settings)
             self.engine.commit(block)
-            head, settings = block.header, settings.after_block()
+            head = block.header
+            settings = settings.after_block()
             added.append((head, []))
         return StoredHeadChange(head=head, added=added)

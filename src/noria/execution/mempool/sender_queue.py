@@ -171,9 +171,11 @@ class SenderQueue:
         if entry is not None:
             before = entries.get(at - 1) if at > self.nonce else None
             if before is None:
-                fee_cap, tip_cap = entry.fee_cap, entry.tip_cap
+                fee_cap = entry.fee_cap
+                tip_cap = entry.tip_cap
             else:
-                fee_cap, tip_cap = before.run_fee_cap, before.run_tip_cap
+                fee_cap = before.run_fee_cap
+                tip_cap = before.run_tip_cap
             while entry is not None:
                 if entry.fee_cap < fee_cap:
                     fee_cap = entry.fee_cap

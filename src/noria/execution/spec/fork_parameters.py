@@ -25,7 +25,8 @@ def check_section(field: str, parameters: DataclassInstance, bounds: Mapping[str
 
 def read_section(field: str, raw: Mapping[str, Any], defaults: _P) -> _P:
     """Read a field of a specification file; raise `SpecError`."""
-    values, known = dict(raw), asdict(defaults)
+    values = dict(raw)
+    known = asdict(defaults)
     for name, value in raw.items():
         if name not in known:
             raise SpecError(f"{field}: {quote(name)} is not among {', '.join(known)}")

@@ -24,8 +24,13 @@ _MARK_BITS: Final = 128
 _LOW_96: Final = 2**96 - 1
 
 # Field offsets in MinerRegistry's record of a miner.
-_POSITION, _BLS_HEAD, _BLS_TAIL, _BOND = 0, 1, 2, 3
-_CAPACITY, _ASK_PRICE, _PEER_ID = 6, 7, 12
+_POSITION = 0
+_BLS_HEAD = 1
+_BLS_TAIL = 2
+_BOND = 3
+_CAPACITY = 6
+_ASK_PRICE = 7
+_PEER_ID = 12
 
 
 class _Words:

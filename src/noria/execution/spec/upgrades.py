@@ -56,7 +56,8 @@ def has_strangers(spec: ChainSpec, timestamp: int) -> bool:
 def upgrades_of(spec: ChainSpec) -> tuple[Upgrade, ...]:
     """Return a chain's upgrades, oldest first (protocol 8)."""
     later = [fork for fork in spec.engine_forks() if fork["time"] > spec.timestamp]
-    found, digest = [], ZERO_HASH
+    found = []
+    digest = ZERO_HASH
     for seconds, group in groupby(later, key=lambda fork: fork["time"]):
         forks = list(group)
         digest = blake3(UPGRADE_TAG + digest + msgspec.json.encode(forks, order="sorted"))
@@ -92,7 +93,8 @@ def scheduled(spec: ChainSpec, seconds: int, after_seconds: int) -> ChainSpec:
             f"{format_time(seconds)} is not after the chain's start at {format_time(spec.timestamp)}:"
             " choose a later time"
         )
-    kept, missing = _until(spec, after_seconds), missing_forks(spec)
+    kept = _until(spec, after_seconds)
+    missing = missing_forks(spec)
     hub, oracle = _SETTINGS.get(spec.extra_data, (MAIN_HUB, MAIN_ORACLE))
     return replace(
         spec,

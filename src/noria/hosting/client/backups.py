@@ -63,9 +63,12 @@ class Backup:
 
             def add(name: str, data: bytes) -> None:
                 member = tarfile.TarInfo(name)
-                member.size, member.mode, member.mtime = len(data), 0o600, self.certificate.head.time
+                member.size = len(data)
+                member.mode = 0o600
+                member.mtime = self.certificate.head.time
                 if name.endswith("/"):
-                    member.type, member.mode = tarfile.DIRTYPE, 0o700
+                    member.type = tarfile.DIRTYPE
+                    member.mode = 0o700
                 archive.addfile(member, io.BytesIO(data))
 
             add("proof/head", head := self.certificate.encode())
@@ -92,13 +95,16 @@ class Backup:
         if signer_of(_digest(head), Signature(files.pop("proof/signature"))) != owner:
             raise ValueError("its head was altered, or another account saved it")
         certificate = msgspec.msgpack.decode(head, type=Certificate)
-        roots, folders, chunks = certificate.head.roots, [], dict[BlobId, bytes]()
+        roots = certificate.head.roots
+        folders = []
+        chunks = dict[BlobId, bytes]()
         for part, root in (("version", roots.version), ("state", roots.state)):
             if blob_id(manifest := files.pop(f"proof/{part}")) != root:
                 raise ValueError(f"its {part} differs from its head")
             folders.append(folder := Folder.parse(manifest))
             for entry in folder.entries:
-                data, size = files.pop(name := f"{part}/{entry.path}"), folder.chunk_bytes
+                data = files.pop(name := f"{part}/{entry.path}")
+                size = folder.chunk_bytes
                 pieces = [data[at : at + size] for at in range(0, len(data), size)]
                 if tuple(map(blob_id, pieces)) != entry.chunks:
                     raise ValueError(f"{name!r} differs from its head")
@@ -119,10 +125,12 @@ def is_backup(path: Path) -> bool:
 
 
 def _read_files(path: Path) -> dict[str, bytes]:
-    files, total = dict[str, bytes](), 0
+    files = dict[str, bytes]()
+    total = 0
     with tarfile.open(path, "r:") as archive:
         for member in archive:
-            name, total = member.name + "/" * member.isdir(), total + member.size
+            name = member.name + "/" * member.isdir()
+            total = total + member.size
             if ".." in name.split("/") or name in files or not (member.isfile() or member.isdir()):
                 raise ValueError(f"{name!r} has '..' in its path, appears twice, or is a link or a device")
             if member.size < 0 or total > _BYTES_MAX or len(files) > 2 * FILES_MAX + 4:

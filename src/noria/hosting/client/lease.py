@@ -44,7 +44,10 @@ class Lease:
     """The application `name` on the chain, as the account of `key` changes it."""
 
     def __init__(self, access: ChainAccess, key: PrivateKey, name: str) -> None:
-        self.access, self.key, self.name, self._id = access, key, name, calls.app_id(name)
+        self.access = access
+        self.key = key
+        self.name = name
+        self._id = calls.app_id(name)
         self._sender = TransactionSender(access, key, confirmations=CONFIRMATIONS)
 
     async def read(self) -> App:

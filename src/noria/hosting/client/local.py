@@ -37,8 +37,12 @@ class LocalApp:
     def __init__(
         self, packed: Packed, runner: Runner, store: AppStore, on_log: OnLog, *, thorough: bool = True
     ) -> None:
-        self._packed, self._runner, self._store, self._on_log = packed, runner, store, on_log
-        self._turn, root = asyncio.Lock(), store.record("state")
+        self._packed = packed
+        self._runner = runner
+        self._store = store
+        self._on_log = on_log
+        self._turn = asyncio.Lock()
+        root = store.record("state")
         self._advice = Advice()
         # The adapter sees this file, and then checks all memory after each request.
         self._version = packed.version

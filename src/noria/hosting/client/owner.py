@@ -78,7 +78,10 @@ class Owner:
     """Calls the hosts of `app`. Without a `key`, only `survey` works."""
 
     def __init__(self, links: Links, app: App, key: PrivateKey | None = None) -> None:
-        self._links, self._hosts, self.app, self._key = links, Hosts(links), app, key
+        self._links = links
+        self._hosts = Hosts(links)
+        self.app = app
+        self._key = key
         digest = messages.caller_digest(links.access.genesis_root, links.transport.peer_id)
         self._caller = key.sign(digest) if key else b""
         self.uploaded = 0
@@ -123,13 +126,17 @@ class Owner:
         It uploads the `chunks` that hosts lack, and tries for `seconds` besides that.
         """
         assert self._key
-        deadline, order, turn = time.monotonic() + seconds, None, 0
+        deadline = time.monotonic() + seconds
+        order = None
+        turn = 0
         while True:
             # A reorganisation can draw other hosts.
-            lease, self.app = self.app.lease, await find_app(self._links.access, self.app.name)
+            lease = self.app.lease
+            self.app = await find_app(self._links.access, self.app.name)
             order = order if self.app.lease == lease else None
             survey = await self.survey()
-            problem, number = survey.problem, survey.update.number if survey.update else 0
+            problem = survey.problem
+            number = survey.update.number if survey.update else 0
             if survey.confirmed and survey.update:
                 is_equal = not state and (await self.folder(survey.update.root)).entries == version.entries
                 # A lone host may be behind.
@@ -140,7 +147,8 @@ class Owner:
                     f"another command has just installed version {number}: repeat yours if it should win"
                 )
             if hosts := list(survey.answers):
-                folders, began = [version, state] if state else [version], time.monotonic()
+                folders = [version, state] if state else [version]
+                began = time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
                 deadline += 0 if order else time.monotonic() - began
                 order = Update(number + 1, version.id, state.id if state else None, is_static).signed(
@@ -262,7 +270,8 @@ class Owner:
     async def _ask_all(
         self, body: messages.Body, kind: type[_T]
     ) -> tuple[dict[Address, _T], dict[Address, str]]:
-        answers, faults = {}, {}
+        answers = {}
+        faults = {}
 
         async def ask(host: Address) -> None:
             try:
@@ -289,7 +298,8 @@ def _signed_by_all(answers: Mapping[Address, Status], confirmed: Certificate) ->
 
     The silent members may have confirmed that head, and released its response, without their knowledge.
     """
-    members, signed = [host for host in confirmed.head.members if host in answers], []
+    members = [host for host in confirmed.head.members if host in answers]
+    signed = []
     for host in members:
         with suppress(msgspec.DecodeError, RecursionError):
             found = msgspec.msgpack.decode(answers[host].pending, type=Certificate)

@@ -92,7 +92,8 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         lines.append("the application gets no variables; pass --env-file .env if it needs those")
     files = {layout.FILES + name: data for name, data in own.items()}
     if path.is_file() and path.suffix == ".wasm":
-        settings, files = Settings("wasi", "", variables), {layout.PROGRAM: own[path.name]}
+        settings = Settings("wasi", "", variables)
+        files = {layout.PROGRAM: own[path.name]}
     elif entry := entry or (path.stem if path.is_file() else _find_entry(own)):
         settings = Settings("python", entry, variables)
         packages, about = requirements(path if path.is_dir() else path.parent, own)
@@ -142,7 +143,8 @@ def read_variables(path: Path) -> dict[str, str]:
         text = as_utf8(path.read_bytes()).decode().replace("\r\n", "\n").rstrip()
     except UnicodeDecodeError:
         raise CannotHost(f"{path} is not text; save it as UTF-8") from None
-    variables, at = {}, 0
+    variables = {}
+    at = 0
     while at < len(text):
         if not (match := VARIABLE.match(text, at)) or "\0" in match[0]:
             line = text.count("\n", 0, len(text) - len(text[at:].lstrip())) + 1
@@ -176,7 +178,9 @@ def _own_files(path: Path) -> tuple[dict[str, bytes], list[str]]:
 
 def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str]]:
     """Read a part of a folder, or all of it, and put the files below `top`."""
-    path, root, skipped = folder / part, (folder / part).resolve(), []
+    path = folder / part
+    root = (folder / part).resolve()
+    skipped = []
 
     def skips(real: str) -> bool:
         is_skipped = (

@@ -47,7 +47,8 @@ class Front:
     def __init__(
         self, answer: Callable[[HttpRequest], Awaitable[HttpResponse]], settings: GatewaySettings
     ) -> None:
-        self._answer, self._settings = answer, settings
+        self._answer = answer
+        self._settings = settings
         self._rate = RateLimit(Budget(settings.rate, 10 * settings.rate), _VISITORS_MAX)
         self._held = 0
 
@@ -56,7 +57,8 @@ class Front:
         if scope["type"] != "http":
             await send({"type": "websocket.close"})
             return
-        body, is_read = bytearray(), False
+        body = bytearray()
+        is_read = False
         try:
             name, headers, has_body = self._admit(scope)
             if has_body:
@@ -82,10 +84,12 @@ class Front:
 
     def _admit(self, scope: Scope) -> tuple[str, Headers, bool]:
         """Return the application's name, the headers that it may see, and whether a body follows."""
-        settings, given = self._settings, scope["headers"]
+        settings = self._settings
+        given = scope["headers"]
         # The last value of a forwarding header is the one that the proxy has added.
         last: dict[bytes, bytes] = dict(given)
-        visitor, scheme = scope["client"][0], b"http"
+        visitor = scope["client"][0]
+        scheme = b"http"
         if settings.proxy and _is_among(visitor, settings.proxy):
             with suppress(ValueError):
                 forwarded = last.get(b"x-forwarded-for", b"").rpartition(b",")[2].partition(b"%")[0]
@@ -99,7 +103,8 @@ class Front:
         if size > HEADER_BYTES_MAX:
             raise HttpError(431, "The address and the headers exceed 32 KiB. Delete this site's cookies.")
         hosts = [value for key, value in given if key == b"host"]
-        coding, length = last.get(b"transfer-encoding"), int(last.get(b"content-length", 0))
+        coding = last.get(b"transfer-encoding")
+        length = int(last.get(b"content-length", 0))
         has_body = coding is not None or length > 0
         if len(hosts) != 1 or scope["raw_path"][:1] != b"/" or scope["method"] == "CONNECT":
             raise HttpError(400, "A request needs one Host header and a path.")

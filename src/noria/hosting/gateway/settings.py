@@ -42,7 +42,8 @@ class GatewaySettings:
     rate: int = 10
 
     def __post_init__(self) -> None:
-        a_domain, a_name = "a lower-case domain such as apps.example.org", "the name of an application"
+        a_domain = "a lower-case domain such as apps.example.org"
+        a_name = "the name of an application"
         for setting, values, pattern, kind in (
             ("domain", [self.domain], _DOMAIN, a_domain),
             ("custom", self.custom, _DOMAIN, a_domain),

@@ -49,7 +49,8 @@ class Gateway:
     """Serves every application of a chain. It caches static sites in at most `cache_bytes`."""
 
     def __init__(self, hosts: Source, cache_bytes: int = CACHE_BYTES_MAX) -> None:
-        self._hosts, self._room = hosts, cache_bytes
+        self._hosts = hosts
+        self._room = cache_bytes
         self._cache: OrderedDict[object, tuple[bytes | _Site, int]] = OrderedDict()
         # Visitors that want the same missing data wait for one download.
         self._lock = lru_cache(1_024)(lambda _: asyncio.Lock())

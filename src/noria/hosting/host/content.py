@@ -47,10 +47,13 @@ class Content:
         others: Callable[[], Sequence[Address]],
         ask: Callable[[Address, Body], Awaitable[bytes]],
     ) -> None:
-        self._store, self._others, self._ask = store, others, ask
+        self._store = store
+        self._others = others
+        self._ask = ask
         self._pins: dict[BlobId, float] = {}
         self._offers: list[Folder] = []
-        self._loaded, self._loading = (Roots(), Position()), asyncio.Lock()
+        self._loaded = (Roots(), Position())
+        self._loading = asyncio.Lock()
 
     def position(self, roots: Roots) -> Position:
         """Return the folders of stored roots. It blocks, for a second if a manifest is large."""
@@ -88,7 +91,8 @@ class Content:
         """Return the first chunks that fit into a message. If it `pins`, a manifest keeps its folder."""
 
         def read() -> dict[BlobId, bytes]:
-            found, room = {}, CHUNKS_BYTES_MAX
+            found = {}
+            room = CHUNKS_BYTES_MAX
             with suppress(KeyError):
                 for chunk in ids:
                     if (room := room - len(data := self._store.read(chunk))) < 0:

@@ -29,7 +29,8 @@ def admits(entry: Entry, write: Write) -> bool:
 
 def child(base: Entry, term: Term, members: tuple[Address, ...], write: Write, result: Finished) -> Entry:
     """Return the unsigned entry that applies or refuses a write."""
-    recent, parent = base.recent, base.head
+    recent = base.recent
+    parent = base.head
     if not is_empty(write):
         places = range(0, len(recent), HASH_BYTES)
         at = HASH_BYTES * bisect(places, bytes(write.stamp), key=lambda at: base.recent[at : at + HASH_BYTES])

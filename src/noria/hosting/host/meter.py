@@ -27,7 +27,8 @@ class Meter:
     def follow(self, size: int, level: int, paid: int, now: float) -> None:
         """Take the bucket's size and level and the paid use from the chain, all in fuel."""
         self.fuel = max(self.fuel, paid)
-        self._size, self._limit = size, paid + level
+        self._size = size
+        self._limit = paid + level
         # The gateways share the refill, and each one's use is forgiven at its share.
         forgiven = size * max(now - self._time, 0) / DAY / max(len(self._debts), 1)
         self._debts = {peer: debt - forgiven for peer, debt in self._debts.items() if debt > forgiven}

@@ -89,8 +89,11 @@ class Replica:
     """
 
     def __init__(self, app: App, store: AppStore, tools: Tools) -> None:
-        self.app, self.store, self._tools = app, store, tools
-        self.is_seated, self.problem = False, ""
+        self.app = app
+        self.store = store
+        self._tools = tools
+        self.is_seated = False
+        self.problem = ""
         saved = store.record("member")
         self.meter = Meter(int(store.record("fuel") or 0))
         self.content = Content(store, self._others, self.ask)
@@ -151,7 +154,8 @@ class Replica:
 
         It is wary if the chain `has_strangers` and the owner has named no miners.
         """
-        self.app, self.is_seated = app, is_seated
+        self.app = app
+        self.is_seated = is_seated
         final_seats = _seats(final, has_strangers) if final and any(final.lease) else None
         self.put(events.View(_seats(app, has_strangers), final_seats))
 
@@ -187,7 +191,8 @@ class Replica:
         self, roots: Roots, write: machine.Write, gateway: str | None
     ) -> tuple[machine.Step, bytes]:
         """Run, meter and log a write or a read. Return its result and its response, also if it has failed."""
-        position, began = await self.content.load(roots), loop_time()
+        position = await self.content.load(roots)
+        began = loop_time()
         try:
             done = await machine.step(self._tools.runner, position, write, self.store)
         except asyncio.CancelledError:
@@ -224,7 +229,8 @@ class Replica:
     async def _perform(self, action: events.Action) -> None:
         match action:
             case events.Store(record):
-                (whole, chunks), self._staged = self._staged or (self._whole, {}), None
+                whole, chunks = self._staged or (self._whole, {})
+                self._staged = None
                 await asyncio.to_thread(self.store.save, chunks, {"member": encode(record)})
                 self._whole = whole
             case events.Send(host, note):
@@ -278,7 +284,10 @@ class Replica:
         self._events.put_nowait(Finished(None) if task.cancelled() else task.result())
 
     async def _apply(self, run: Run) -> Finished:
-        roots, write, version, state = run.roots, run.write, None, None
+        roots = run.roots
+        write = run.write
+        version = None
+        state = None
         if roots.update and roots != self._whole:
             for root in set(folders_of(roots)):
                 await self.content.fetch(root)
@@ -341,7 +350,8 @@ class Replica:
 
     def _keep(self, update: Update) -> None:
         """Add a version, and forget those of another history."""
-        lease, owner = self.record.term.lease, self.app.owner
+        lease = self.record.term.lease
+        owner = self.app.owner
         kept = {each.number: each for each in (*self._versions, update) if each.is_from(lease, owner)}
         self._versions = tuple(kept[number] for number in sorted(kept, reverse=True)[:VERSIONS_KEPT])
 

@@ -88,7 +88,8 @@ class Member:
         del own.on_disk[:-1]
         match event:
             case e.Tick():
-                self._time, self._entropy = event.time, event.entropy
+                self._time = event.time
+                self._entropy = event.entropy
             case e.View():
                 self._terms.follow(event.latest, event.final)
                 self._notice_term()
@@ -99,7 +100,8 @@ class Member:
             case e.Read():
                 self._reads.add(event.ticket)
             case e.Finished():
-                job, self._job = self._job, None
+                job = self._job
+                self._job = None
                 if job:
                     self._finish(job, event)
             case e.Caught():
@@ -114,7 +116,8 @@ class Member:
             self._seat.consider_draw()
             self._lead()
         self._announce()
-        actions, own.actions = own.actions, []
+        actions = own.actions
+        own.actions = []
         return actions
 
     def _begin_term(self) -> None:
@@ -164,7 +167,8 @@ class Member:
                 self._merge(certificate)
         is_in_place = note.head or not own.is_member(sender)
         if is_in_place and not offers(note) and not self._is_at_fault(sender):
-            watch.heard, watch.clock = own.now, note.clock
+            watch.heard = own.now
+            watch.clock = note.clock
         if self._job and self._job.proposal and self._is_decoy(self._job.proposal):
             own.actions.append(e.Abort())
         if not own.record.is_active:
@@ -183,7 +187,8 @@ class Member:
     def _merge(self, theirs: Certificate) -> None:
         """Take the signatures of the newest head, and notice a lying leader or the loss of the own place."""
         own = self._own
-        entry, head = own.entry, theirs.head
+        entry = own.entry
+        head = theirs.head
         if head.hash == entry.head.hash:
             if own.is_settled:
                 return
@@ -201,8 +206,10 @@ class Member:
 
     def _is_overtaken(self, theirs: Certificate) -> bool:
         """Whether another head shows that this host has lost its disk, or holds a listing in vain."""
-        own, head = self._own, theirs.head
-        mine, term = own.entry.head, own.record.term
+        own = self._own
+        head = theirs.head
+        mine = own.entry.head
+        term = own.record.term
         if head.counter < mine.counter or head.term != term.hash:
             return False
         # A host that has joined may have signed a rival of its listing, and given that up.
@@ -219,7 +226,8 @@ class Member:
             return False
         if self._wrong or own.watch(host).is_doubted:
             return host == own.leader if self._wrong else True
-        patience, waited = own.timing.patience, own.now - self._progressed
+        patience = own.timing.patience
+        waited = own.now - self._progressed
         if not own.is_settled:
             return waited > patience and host not in own.entry.certificate.signatures
         return host == own.leader and max(waited / 2, self._backlog.ignored_for(own.now)) > patience
@@ -259,13 +267,17 @@ class Member:
             self._send(host, has_write=has_write, forward=late if is_listed else None)
 
     def _lacks_write(self, host: Address) -> bool:
-        own, watch = self._own, self._own.watch(host)
-        idle_at, watch.idle_at = watch.idle_at, None
+        own = self._own
+        watch = self._own.watch(host)
+        idle_at = watch.idle_at
+        watch.idle_at = None
         return host in own.members and idle_at is not None and idle_at < own.entry.head.counter
 
     def _send(self, host: Address, *, has_write: bool = False, forward: Write | None = None) -> None:
         own = self._own
-        record, watch, entry = own.record, own.watch(host), own.entry
+        record = own.record
+        watch = own.watch(host)
+        entry = own.entry
         note = Note(record.term.hash, own.now, is_busy=bool(self._job), time=int(self._time))
         if record.is_active:
             note = replace(
@@ -289,7 +301,8 @@ class Member:
 
     def _probe(self, host: Address) -> None:
         own = self._own
-        watch, confirmed = own.watch(host), own.record.confirmed
+        watch = own.watch(host)
+        confirmed = own.record.confirmed
         if confirmed and own.is_member(host) and own.now - watch.probed >= own.timing.patience:
             probe = e.Probe(confirmed.head.roots, blake3(self._entropy + host))
             watch.ask(probe, own.now)
@@ -346,7 +359,9 @@ class Member:
         if (time_max := self._time_max()) is None:
             return
         time = min(self._time, time_max - SKEW_SECONDS)
-        term, entry, patience = own.record.term, own.entry, own.timing.patience
+        term = own.record.term
+        entry = own.entry
+        patience = own.timing.patience
         oldest = next((each for each in self._backlog.writes.values() if each.write.time <= time_max), None)
         joiner = self._seat.joiner
         if oldest and not joiner:
@@ -363,7 +378,8 @@ class Member:
     def _join(self, note: Note) -> None:
         """Copy the newest confirmed state, and sign the head that lists this host."""
         own = self._own
-        term, base = own.record.term, note.confirmed
+        term = own.record.term
+        base = note.confirmed
         if not base or (base.head.term, base.head.members) != (term.hash, term.members):
             return
         if own.me in term.members or not base.is_confirmed:
@@ -384,7 +400,8 @@ class Member:
 
     def _is_decoy(self, proposal: Certificate) -> bool:
         """Whether the other follower shows a rival that the leader has signed, and waits for this host."""
-        own, head = self._own, proposal.head
+        own = self._own
+        head = proposal.head
         shown = next((own.watch(host).shown for host in own.others if host != own.leader), None)
         if not shown or shown.head.hash in (head.hash, self._wrong):
             return False
@@ -393,7 +410,8 @@ class Member:
     def _check(self, base: Entry, proposal: Certificate, write: Write) -> None:
         """Repeat a write that the leader has signed, whoever has passed it on."""
         own = self._own
-        term, head = own.record.term, proposal.head
+        term = own.record.term
+        head = proposal.head
         if (head.term, head.parent, head.write) != (term.hash, base.head.hash, write.stamp):
             return
         if head.hash == self._wrong or head.time > self._time + 2 * SKEW_SECONDS:
@@ -419,7 +437,8 @@ class Member:
 
     def _finish(self, job: _Job, result: Finished) -> None:
         own = self._own
-        record, proposal = own.record, job.proposal
+        record = own.record
+        proposal = job.proposal
         is_joining = not record.is_active and own.me not in record.term.members
         is_current = job.base.head.hash == own.entry.head.hash and record.is_active
         if job.term != record.term or not (

@@ -49,7 +49,9 @@ class HostServer:
     def __init__(
         self, genesis_root: Hash32, key: PrivateKey, replicas: Mapping[Hash32, Replica], readers: int
     ) -> None:
-        self._genesis_root, self._key, self._replicas = genesis_root, key, replicas
+        self._genesis_root = genesis_root
+        self._key = key
+        self._replicas = replicas
         self._open: Counter[object] = Counter()
         self._readers = asyncio.Semaphore(readers)
         self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(readers))
@@ -61,7 +63,8 @@ class HostServer:
             if (replica := self._replicas.get(app_id(call.name))) is None:
                 raise Refusal("this miner does not host the application")
             caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
-            is_owner, is_host = caller == replica.app.owner, caller in replica.app.hosts
+            is_owner = caller == replica.app.owner
+            is_host = caller in replica.app.hosts
             if caller and is_host and isinstance(call.body, wire.Replicate):
                 replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
                 return b""
@@ -143,10 +146,12 @@ class HostServer:
             return WOULD_WRITE
         async with asyncio.timeout(RUN_SECONDS) as limit:
             if visit.at:
-                found, is_stale = replica.heads.get(visit.at, (None,))[0], False
+                found = replica.heads.get(visit.at, (None,))[0]
+                is_stale = False
             else:
                 served = await replica.read()
-                found, is_stale = served.certificate, served.is_stale
+                found = served.certificate
+                is_stale = served.is_stale
             if found is None or (not visit.at and found.head.counter < visit.floor[1]):
                 raise Refusal("this host lacks that head")
             return await self._read(replica, visit, peer, found, limit, is_stale=is_stale)
@@ -188,7 +193,8 @@ class HostServer:
 
 def _is_crowding(replica: Replica, visit: Visit) -> bool:
     """Return whether a write is from the future, and `EARLY_WRITES_MAX` of the remembered ones still are."""
-    recent, soon = replica.record.entry.recent if replica.record.entry else b"", time.time() + 1
+    recent = replica.record.entry.recent if replica.record.entry else b""
+    soon = time.time() + 1
     at = len(recent) - EARLY_WRITES_MAX * HASH_BYTES
     return at >= 0 and min(visit.time, int.from_bytes(recent[at : at + 8])) > soon
 
@@ -225,7 +231,8 @@ async def _publish(replica: Replica, ids: tuple[BlobId, ...], peer: str) -> tupl
 
 async def _status(replica: Replica) -> wire.Status:
     position = await replica.content.load(replica.roots)
-    confirmed, entry = replica.record.confirmed, replica.record.entry
+    confirmed = replica.record.confirmed
+    entry = replica.record.entry
     pending = entry.certificate if entry else None
     return wire.Status(
         confirmed.encode() if confirmed else b"",

@@ -66,10 +66,15 @@ class Host:
         is_behind: Callable[[], bool] = lambda: False,
         has_strangers: Callable[[int], bool] = lambda _: False,
     ) -> None:
-        self._folder, self._me, self._access, self._final = folder, key.address, links.access, final
-        self._sender, self._is_behind = sender, is_behind
+        self._folder = folder
+        self._me = key.address
+        self._access = links.access
+        self._final = final
+        self._sender = sender
+        self._is_behind = is_behind
         self._has_strangers = has_strangers
-        self.limit, self.problem = limit, ""
+        self.limit = limit
+        self.problem = ""
         self.replicas: dict[Hash32, Replica] = {}
         caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
         self._tools = Tools(key, caller, links, runner, timing, self._transact)
@@ -130,7 +135,8 @@ class Host:
 
     async def _follow(self, app_id: Hash32, head: Head, *, is_seated: bool) -> None:
         app = await views.read_app(self._access, app_id)
-        tenure, final = await views.read_tenure(self._access, app_id, self._me), None
+        tenure = await views.read_tenure(self._access, app_id, self._me)
+        final = None
         is_current = head.timestamp > time.time() - CURRENT_SECONDS
         if app is None or tenure is None:
             await self._let_go(app_id, head, is_current=is_current)

@@ -61,7 +61,8 @@ class Standing:
     @property
     def members(self) -> tuple[Address, ...]:
         """The term's members, and a host that the newest head lists."""
-        head, term = self.entry.head, self.record.term
+        head = self.entry.head
+        term = self.record.term
         return head.members if head.term == term.hash else term.members
 
     @property
@@ -83,7 +84,8 @@ class Standing:
     @property
     def is_settled(self) -> bool:
         """Whether the newest head may have a child: it is confirmed, or it began the term."""
-        head, confirmed = self.entry.head, self.record.confirmed
+        head = self.entry.head
+        confirmed = self.record.confirmed
         return head.term != self.record.term.hash or bool(confirmed and confirmed.head.hash == head.hash)
 
     @property
@@ -102,7 +104,8 @@ class Standing:
 
     def conflicts(self, theirs: Certificate) -> bool:
         """Return whether the leader has signed a rival of this member's unconfirmed head."""
-        mine, rival = self.entry.head, theirs.head
+        mine = self.entry.head
+        rival = theirs.head
         is_rival = (rival.term, rival.parent) == (mine.term, mine.parent) and rival.hash != mine.hash
         return is_rival and not self.is_settled and theirs.has(self.leader)
 

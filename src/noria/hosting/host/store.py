@@ -41,7 +41,8 @@ class AppStore:
         self._path = path
         self._writer = open_database(path, synchronous="FULL", prepare=lambda db: run_script(db, _SCHEMA))
         self._reader = open_database(path, synchronous="FULL")
-        self._writing, self._reading = threading.Lock(), threading.Lock()
+        self._writing = threading.Lock()
+        self._reading = threading.Lock()
         self._unused_since: dict[BlobId, float] = {}
         self.folder = lru_cache(8)(self._folder)
 

@@ -29,7 +29,8 @@ class Terms:
             if not final or final.term.lease != lease:
                 return
             latest = final
-        own.latest, own.final = latest, final
+        own.latest = latest
+        own.final = final
         if final and final.term.lease == own.record.term.lease:
             if self._may_enter(final.term) or self._has_lost_to(final.term):
                 self._enter(final.term)
@@ -79,7 +80,8 @@ class Terms:
         return is_accepted and own.is_frozen and not self._lacks_signature(term)
 
     def _start_history(self, seats: Seats) -> None:
-        own, term = self._own, seats.term
+        own = self._own
+        term = seats.term
         is_founder = term.number == 0 and own.me in term.members and not seats.has_paid
         first = Entry(Certificate(Head(term.lease, term.members)))
         own.record = Record(term)
@@ -99,7 +101,8 @@ class Terms:
     def consider_change(self, partner: Address, note: Note, theirs: Certificate) -> None:
         """Sign a change if this member and the partner have each found that the third has failed."""
         own = self._own
-        record, mine = own.record, own.entry.head
+        record = own.record
+        mine = own.entry.head
         if len(own.members) < SEATS or partner not in own.members or not own.is_member(own.me):
             return
         failed = next(host for host in own.others if host != partner)
@@ -133,7 +136,8 @@ class Terms:
 
         A liar could otherwise return between the two signatures, and have the first signer dropped.
         """
-        own, watch = self._own, self._own.watch(failed)
+        own = self._own
+        watch = self._own.watch(failed)
         if own.latest.is_wary and watch.shunned_until is None:
             watch.shunned_until = own.now + own.timing.patience
 

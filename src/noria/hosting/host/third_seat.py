@@ -44,7 +44,8 @@ class ThirdSeat:
     def candidate(self) -> Address | None:
         """The third host, if its draw is final and this member has signed no later one."""
         own = self._own
-        latest, final = own.latest, own.final
+        latest = own.latest
+        final = own.final
         if len(own.members) == SEATS or latest.draws < own.record.draws:
             return None
         third = self._third
@@ -65,7 +66,8 @@ class ThirdSeat:
 
     def judge_pause(self) -> None:
         """When the writes resume after a change, decide whether the dropped host may join again."""
-        own, pause = self._own, self._pause
+        own = self._own
+        pause = self._pause
         if self._rushed and own.is_member(self._rushed):
             self._rushed = None
         if not own.record.is_active:
@@ -105,7 +107,8 @@ class ThirdSeat:
 
     def consider_draw(self) -> None:
         """Stop listing the candidate. The leader does so first, so that it never lists one in vain."""
-        own, host = self._own, self.candidate
+        own = self._own
+        host = self.candidate
         is_leader = own.me == own.leader
         is_asked = self._asked == own.latest.draws
         may_sign = own.is_settled if is_leader else is_asked
@@ -121,7 +124,8 @@ class ThirdSeat:
 
     def receive(self, partner: Address, note: Note) -> None:
         """Complete the partner's draw, or withdraw a draw that the follower promises never to sign."""
-        own, third = self._own, self._third
+        own = self._own
+        third = self._third
         latest = own.latest
         if latest.term != own.record.term or partner not in latest.term.members:
             return
@@ -139,7 +143,8 @@ class ThirdSeat:
 
     @property
     def _digest(self) -> Hash32 | None:
-        own, third = self._own, self._third
+        own = self._own
+        third = self._third
         return draw_digest(own.record.term.hash, own.latest.draws, third) if third else None
 
     @property

@@ -58,17 +58,24 @@ class Watch:
     def observe(self, note: Note, born: float, now: float, timing: Timing) -> None:
         """Take in a note of the same term. An echo from before `born` is another process's."""
         counter = note.head.head.counter if note.head else -1
-        self.is_known, self.has_copy, self.shown = True, note.has_copy, note.head
+        self.is_known = True
+        self.has_copy = note.has_copy
+        self.shown = note.head
         self.counter = max(self.counter, counter)
         self.idle_at = None if note.is_busy else counter
         if note.head and note.echo is not None and born <= note.echo <= now:
             self.promised = max(self.promised, note.echo + timing.silence * CLOCK_RATE_MIN)
         if self.expected and note.proof == self.expected:
-            self.probe, self.expected, self.is_doubted = None, None, False
+            self.probe = None
+            self.expected = None
+            self.is_doubted = False
         if note.probe != self.question:
-            self.question, self.proof = note.probe, None
+            self.question = note.probe
+            self.proof = None
 
     def ask(self, probe: Probe, now: float) -> None:
         """Replace the open probe."""
         self.is_doubted = self.expected is not None
-        self.probe, self.expected, self.probed = probe, None, now
+        self.probe = probe
+        self.expected = None
+        self.probed = now

@@ -145,7 +145,8 @@ async def read_app(access: ChainAccess, app: Hash32) -> App | None:
     fields = await _read(access, "apps", app)
     if fields["owner"] == ZERO_ADDRESS:
         return None
-    name, term = fields["name"].decode(errors="replace"), fields["term"]
+    name = fields["name"].decode(errors="replace")
+    term = fields["term"]
     if not (
         NAME.fullmatch(name) and app_id(name) == app and fields["price"] and 0 < fields["state"] <= max(State)
     ):

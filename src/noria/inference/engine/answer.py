@@ -51,9 +51,12 @@ class Answer:
 
     def read(self, records: bytes) -> Addition:
         """Interpret whole records without adding them, or raise `InvalidOutput`."""
-        request, texts = self.request, self.model.tokeniser.texts
-        withheld, reason = self._withheld, self.finish_reason
-        tokens, parts = [], []
+        request = self.request
+        texts = self.model.tokeniser.texts
+        withheld = self._withheld
+        reason = self.finish_reason
+        tokens = []
+        parts = []
         for token, _ in RECORD.iter_unpack(records):
             if reason is not None:
                 raise InvalidOutput("the miner continued after the answer's end")
@@ -65,7 +68,8 @@ class Answer:
             else:
                 withheld += texts[token]
                 if starts := [withheld.index(stop) for stop in request.stops if stop in withheld]:
-                    withheld, reason = withheld[: min(starts)], "stop"
+                    withheld = withheld[: min(starts)]
+                    reason = "stop"
                 elif len(self.tokens) + len(tokens) == request.max_tokens:
                     reason = "length"
             safe = withheld if reason else _before_possible_stop(withheld, request.stops)

@@ -56,7 +56,8 @@ class Automaton:
 
     def allows(self, symbols: Iterable[int]) -> bool:
         """Return whether an answer may begin with these symbols. A whole answer ends with `END`."""
-        state, stack = START, list[int]()
+        state = START
+        stack = list[int]()
         for symbol in symbols:
             edge = self.edges[bisect_left(self.edges, (state, symbol + 1)) - 1]
             if edge.state != state or not edge.low <= symbol <= edge.high:

@@ -80,7 +80,8 @@ def conversation(messages: Sequence[Message | tuple[str, str]]) -> list[Message]
     """Return valid messages, with ``system`` for ``developer``, or raise `InvalidRequest`."""
     if not messages:
         raise InvalidRequest("messages", "`messages` is empty: send at least one message")
-    checked, has_called = [], False
+    checked = []
+    has_called = False
     for entry in messages:
         message = entry if isinstance(entry, Message) else Message(*entry)
         if message.role not in _ROLES:

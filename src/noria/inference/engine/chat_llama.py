@@ -73,7 +73,8 @@ def recognise_llama(template: str, control: Mapping[str, int]) -> LlamaChat | No
 
 
 def _describe(tools: Sequence[Tool]) -> str:
-    pieces, size = [_TOOLS], 0
+    pieces = [_TOOLS]
+    size = 0
     for tool in tools:
         # Indentation makes a deep schema a thousand times as long.
         for piece in json.JSONEncoder(ensure_ascii=False, indent=4).iterencode(tool.declaration):

@@ -91,14 +91,16 @@ class ChatMl(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
                 yield "user" + results + (_SMOLLM_RESULTS if self.call_style is _SMOLLM_CALLS else "")
                 continue
             for message in group:
-                text, calls = message.content, self.call_style.write(message.calls) if message.calls else ""
+                text = message.content
+                calls = self.call_style.write(message.calls) if message.calls else ""
                 gap = "\n" if text and calls and not text.endswith("</think>\n\n") else ""
                 yield f"{role}\n{text}{gap}{calls}"
 
 
 def _forget_thoughts(messages: list[Message]) -> list[Message]:
     """Keep only the thoughts that follow the user's last message."""
-    last, kept = len(messages) - 1, list(messages)
+    last = len(messages) - 1
+    kept = list(messages)
     question = max((index for index, message in enumerate(messages) if message.role == "user"), default=last)
     for index, message in enumerate(messages):
         if message.role == "assistant":

@@ -62,7 +62,8 @@ def fuel_bound(price: StepFuel, request: Request, known: int, new: int, text_byt
 
 def guidance_fuel(guidance: Guidance, tokeniser: Tokeniser, tokens: int) -> int:
     """Return the most fuel for guiding this many known and new tokens."""
-    position, once = GUIDED_TOKEN_FUEL + RANKING_FUEL * len(tokeniser.texts), tokeniser.blob_bytes
+    position = GUIDED_TOKEN_FUEL + RANKING_FUEL * len(tokeniser.texts)
+    once = tokeniser.blob_bytes
     if grammar := guidance.grammar:
         position += GRAMMAR_BYTE_FUEL * tokeniser.text_bytes
         once += STATE_FUEL * grammar.states + EDGE_FUEL * len(grammar.edges)

@@ -60,7 +60,8 @@ class LanguageModel:
                 f"the model {installed.name} has a program that this version of Noria does not know: "
                 "import it again with `noria model import`"
             )
-        tokeniser, plan = Tokeniser(blob), ModelPlan(installed.model_path)
+        tokeniser = Tokeniser(blob)
+        plan = ModelPlan(installed.model_path)
         if len(tokeniser.texts) != plan.vocabulary:
             raise InvalidTokeniser(
                 f"it has {len(tokeniser.texts)} tokens and the model has {plan.vocabulary}"
@@ -114,7 +115,8 @@ class LanguageModel:
     def text_prompt(self, text: str) -> list[int]:
         """Return the prompt for a raw completion. The text may name control tokens."""
         self._refuse_huge(len(_utf8("prompt", text)), 0)
-        tokens, start = self.tokeniser.encode(text, control=True), self.tokeniser.settings.start
+        tokens = self.tokeniser.encode(text, control=True)
+        start = self.tokeniser.settings.start
         return tokens if start is None or tokens[:1] == [start] else [start, *tokens]
 
     def request(
@@ -168,7 +170,8 @@ class LanguageModel:
                 "ignore_eos",
                 "JSON and tool calls need an end token: leave out `ignore_eos`, or choose another model",
             )
-        presence, frequency = round(presence_penalty * 1000), round(frequency_penalty * 1000)
+        presence = round(presence_penalty * 1000)
+        frequency = round(frequency_penalty * 1000)
         guidance = Guidance(presence, frequency, round(repetition_penalty * 1000), min(top_k, BEST), grammar)
         room = self.context_max - len(prompt)
         return self._within_fuel(

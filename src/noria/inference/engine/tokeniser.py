@@ -54,7 +54,8 @@ class Tokeniser:
             return [self._tokens[word]]
         # Some vocabularies lack a few bytes. Their makers' tokenisers drop these, too.
         tokens = [_GONE, *(self._bytes[byte] for byte in word if byte in self._bytes), _GONE]
-        before, after = list(range(-1, len(tokens))), list(range(1, len(tokens) + 1))
+        before = list(range(-1, len(tokens)))
+        after = list(range(1, len(tokens) + 1))
         queue: list[tuple[int, int]] = []
 
         def offer(left: int) -> None:
@@ -68,7 +69,8 @@ class Tokeniser:
             right = after[left]
             merge = self._merges.get((tokens[left], tokens[right]))
             if merge is not None and merge[0] == rank:
-                tokens[left], tokens[right] = merge[1], _GONE
+                tokens[left] = merge[1]
+                tokens[right] = _GONE
                 after[left], before[after[right]] = after[right], left
                 offer(before[left])
                 offer(left)

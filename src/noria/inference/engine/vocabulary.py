@@ -81,7 +81,8 @@ def tokeniser_blob(
     ``tokens`` and ``merges`` have the spelling of GGUF and Hugging Face files, such as ``Ġthe``.
     ``extended`` applies the rules that would change the id of a model that release 0.2.0 could import.
     """
-    control, added = set(control), set(added)
+    control = set(control)
+    added = set(added)
     _require_known([*control, *added], len(tokens))
     if extended:
         # Makers and converters disagree on these tokens. Tags need a text, or no client would see them.
@@ -132,7 +133,8 @@ def read_vocabulary(blob: bytes) -> Vocabulary:
     if len(blob) < texts_start:
         raise InvalidTokeniser("it is truncated")
     numbers = unpack_numbers(blob[_HEADER.size : texts_start])
-    offsets, pairs = numbers[: count + 1], numbers[count + 1 :]
+    offsets = numbers[: count + 1]
+    pairs = numbers[count + 1 :]
     if offsets[0] != texts_start or any(not 0 <= b - a <= TOKEN_BYTES_MAX for a, b in pairwise(offsets)):
         raise InvalidTokeniser(f"a token is misplaced or longer than {TOKEN_BYTES_MAX} bytes")
     settings = _read_settings(blob[offsets[-1] :], count)

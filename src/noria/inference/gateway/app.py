@@ -42,12 +42,15 @@ class GatewayApp:
         host: str = HOST,
         origins: tuple[str, ...] = (),
     ) -> None:
-        self._origins, self._takes_any_host = origins, api_key is not None and not is_loopback(host)
+        self._origins = origins
+        self._takes_any_host = api_key is not None and not is_loopback(host)
         # OpenAI's clients add headers of their own.
         self._cors = CORSMiddleware(
             self._answer, origins, ["GET", "POST"], allow_headers=["*"], expose_headers=["x-should-retry"]
         )
-        self._gateway, self._max_tokens, self._api_key = gateway, max_tokens, api_key
+        self._gateway = gateway
+        self._max_tokens = max_tokens
+        self._api_key = api_key
         self._names = gateway.name, gateway.model_id
         self._description = {
             "id": gateway.name,
@@ -106,7 +109,8 @@ class GatewayApp:
         return self._description
 
     async def _complete(self, request: Request, send: Send, *, is_chat: bool) -> None:
-        body, abilities = await _read_body(request), self._gateway.abilities
+        body = await _read_body(request)
+        abilities = self._gateway.abilities
         try:
             await self._reply(request, send, body, abilities, is_chat=is_chat)
         except OutdatedMiners as error:

@@ -51,7 +51,10 @@ class Checker:
         settings: GatewaySettings,
         notify: Callable[[str], None],
     ) -> None:
-        self._job, self._local, self._settings, self._notify = job, local, settings, notify
+        self._job = job
+        self._local = local
+        self._settings = settings
+        self._notify = notify
         self._chance = secrets.SystemRandom()
         self._passed: Counter[Address] = Counter()
 
@@ -85,7 +88,8 @@ class Checker:
 
     async def _decide(self, inquiry: Inquiry) -> tuple[bytes, str] | None:
         """Return the check's correct output and its source."""
-        last, opinions = inquiry.contributions[-1], inquiry.opinions.values()
+        last = inquiry.contributions[-1]
+        opinions = inquiry.opinions.values()
         may_ask = self._settings.checker is CheckerKind.MINER
         if may_ask and not opinions:
             await self._ask_miner(inquiry)

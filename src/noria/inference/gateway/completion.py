@@ -53,14 +53,17 @@ class Completion:
         *,
         is_streamed: bool,
     ) -> None:
-        self._form, self._emit = form, emit
+        self._form = form
+        self._emit = emit
         self._begin(answer)
         self.cost = 0
         self.is_checked = self.is_cancelled = False
         self.signed: tuple[bytes, VerifiedResult] | None = None
         self.rejected: list[tuple[bytes, VerifiedResult]] = []
         self.receipt_file: str | None = None
-        self._job, self._checker, self._mode = job, checker, mode
+        self._job = job
+        self._checker = checker
+        self._mode = mode
         self._is_live = is_streamed and mode is not CheckMode.BEFORE
         self._has_emitted = False
         self._stream: UnitStream | None = None
@@ -69,7 +72,8 @@ class Completion:
     def _begin(self, answer: Answer) -> None:
         self.answer = answer
         self.contributions: list[Contribution] = []
-        self._reader, self._read_characters = self._form.reader() if self._form else None, 0
+        self._reader = self._form.reader() if self._form else None
+        self._read_characters = 0
         self._rest = Delta()
 
     @property
@@ -118,7 +122,8 @@ class Completion:
         raise NoMiners(f"{ATTEMPTS_MAX} attempts did not finish the answer: try again later")
 
     def _read(self) -> Delta:
-        text, self._read_characters = self.answer.text[self._read_characters :], len(self.answer.text)
+        text = self.answer.text[self._read_characters :]
+        self._read_characters = len(self.answer.text)
         return self._reader.feed(text) if self._reader else Delta(text)
 
     def _read_rest(self) -> Delta:
@@ -129,8 +134,10 @@ class Completion:
 
     async def _attempt(self, prefer: Address | None) -> None:
         """Let one miner write as much as it will."""
-        answer, known = self.answer, len(self.answer.tokens)
-        unit, verdict = AnswerUnit(answer), bytearray()
+        answer = self.answer
+        known = len(self.answer.tokens)
+        unit = AnswerUnit(answer)
+        verdict = bytearray()
         unreliable = {miner for miner, losses in self._losses.items() if losses >= LOSSES_MAX}
         job, miner = await self._job.choose(
             unit.fuel_bound_at(VERDICT.size + RECORD.size), unreliable, prefer
@@ -148,7 +155,8 @@ class Completion:
 
         order = StreamOrder(unit.input, unit.fuel_limit, unit.fuel_bound_at, RECORD.size, on_output=take)
         self._stream = stream = job.start(miner, order)
-        self.signed, self.is_checked = None, False
+        self.signed = None
+        self.is_checked = False
         try:
             result = await stream.result()
             if not self.is_cancelled:

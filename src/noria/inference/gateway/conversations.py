@@ -31,7 +31,10 @@ class Conversations:
 
     def take(self, prompt: Sequence[int]) -> Address | None:
         """Return the miner of the longest prompt that this one extends, and count the successor."""
-        data, running, done, longest = pack_numbers(prompt[:-TAIL_TOKENS]), hashlib.sha256(), 0, None
+        data = pack_numbers(prompt[:-TAIL_TOKENS])
+        running = hashlib.sha256()
+        done = 0
+        longest = None
         for size in sorted({size for size, _ in self._miners if size < len(data)}):
             running.update(data[done:size])
             done = size

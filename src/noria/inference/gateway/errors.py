@@ -23,7 +23,9 @@ class ApiError(Exception):
 
     def __init__(self, status: int, code: str, message: str, field: str | None = None) -> None:
         super().__init__(message)
-        self.status, self.code, self.field = status, code, field
+        self.status = status
+        self.code = code
+        self.field = field
         self.summary = message
         self.details: dict[str, Any] = {}
         self.usage: dict[str, Any] | None = None

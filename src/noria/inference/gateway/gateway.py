@@ -43,9 +43,12 @@ class Gateway:
         settings: GatewaySettings,
         notify: Callable[[str], None],
     ) -> None:
-        self.name, self.model_id = installed.name, f"0x{installed.program_id.hex()}"
+        self.name = installed.name
+        self.model_id = f"0x{installed.program_id.hex()}"
         self.model = LanguageModel.open(installed)
-        self._job, self._settings, self._notify = job, settings, notify
+        self._job = job
+        self._settings = settings
+        self._notify = notify
         self._checker = Checker(job, local, settings, notify)
         self._conversations = Conversations()
         self._turns = asyncio.Semaphore(settings.concurrency)
@@ -63,9 +66,11 @@ class Gateway:
             raise _stopping()
         if len(self._tasks) + len(requests) > REQUESTS_MAX:
             raise _busy(f"{len(self._tasks)} of at most {REQUESTS_MAX} answers are waiting")
-        choices, mode = Choices(), self._settings.check
+        choices = Choices()
+        mode = self._settings.check
         for index, request in enumerate(requests):
-            answer, emit = Answer(self.model, request), partial(choices.put, index)
+            answer = Answer(self.model, request)
+            emit = partial(choices.put, index)
             completion = Completion(
                 answer, form, self._job, self._checker, mode, emit, is_streamed=is_streamed
             )
@@ -97,7 +102,8 @@ class Gateway:
         except TimeoutError:
             choices.cancel()
             return _busy(f"the miners were busy for {QUEUE_SECONDS:g} s")
-        failure, prompt = None, completion.answer.request.prompt
+        failure = None
+        prompt = completion.answer.request.prompt
         try:
             await completion.run(self._conversations.take(prompt))
         except InvalidAnswer as error:

@@ -77,7 +77,9 @@ async def open_model_job(
         If the job cannot be opened.
     """
     addresses = addresses_of("named", named)
-    access, program, guided_id = connected.access, model.program_id, model.guided_id
+    access = connected.access
+    program = model.program_id
+    guided_id = model.guided_id
     async with AsyncExitStack() as stack:
         journal = JobJournal()
         stack.callback(journal.close)
@@ -145,7 +147,8 @@ async def open_model_job(
             node=access.url,
         )
         job = StreamingJob(connected.job_contract(wallet), transport, config, journal=journal, warn=notify)
-        job.is_guided, job.model_bytes = guided, model.size_bytes
+        job.is_guided = guided
+        job.model_bytes = model.size_bytes
         if not outdated:
             job.fuel_max = FUEL_MAX
         stack.enter_context(guarded(wallet, config, journal))

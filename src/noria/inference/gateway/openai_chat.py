@@ -84,7 +84,8 @@ def read_messages(fields: Sequence[MessageField]) -> list[Message]:
     unpaired = InvalidRequest(
         "messages", "calls and results differ: follow each call with one tool message with its `tool_call_id`"
     )
-    messages, rest = [], deque(fields)
+    messages = []
+    rest = deque(fields)
     while rest:
         if (field := rest.popleft()).role == "tool":
             raise unpaired

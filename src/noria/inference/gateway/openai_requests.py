@@ -120,7 +120,8 @@ def parse_order(
         prompts, form = _chat_prompts(body, model) if is_chat else (_text_prompts(body, model), None)
     except RecursionError:
         raise InvalidRequest("body", "a schema is nested too deeply: simplify it") from None
-    copies, most = 1 if body.n is None else body.n, CHOICES_MAX // len(prompts)
+    copies = 1 if body.n is None else body.n
+    most = CHOICES_MAX // len(prompts)
     if not 1 <= copies <= most:
         raise InvalidRequest("n", f"`n` is out of range: choose from 1 to {most}")
     limit = body.max_tokens if body.max_completion_tokens is None else body.max_completion_tokens
@@ -189,7 +190,8 @@ def _decode(data: bytes) -> _Body:
 
 
 def _chat_prompts(body: _Body, model: LanguageModel) -> tuple[list[list[int]], AnswerForm | None]:
-    messages, tools = read_messages(body.messages or ()), read_tools(body.tools or (), body.tool_choice)
+    messages = read_messages(body.messages or ())
+    tools = read_tools(body.tools or (), body.tool_choice)
     schema, instruction = read_format(body.response_format)
     asked = body.chat_template_kwargs.enable_thinking if body.chat_template_kwargs else None
     thinking = (body.reasoning_effort not in (None, "none") if asked is None else asked) and model.can_think

@@ -20,7 +20,8 @@ class Reply:
     """Formats the choices for the client that ordered them."""
 
     def __init__(self, order: Order, choices: Choices, name: str, model_id: str) -> None:
-        self._order, self._choices = order, choices
+        self._order = order
+        self._choices = choices
         self._calling: set[int] = set()
         chat_kind = "chat.completion.chunk" if order.is_streamed else "chat.completion"
         self._head = {
@@ -103,7 +104,8 @@ class Reply:
 
     def _usage(self) -> dict[str, Any]:
         completions = self._choices.completions
-        prompt, new = self._order.prompt_tokens, sum(len(each.answer.tokens) for each in completions)
+        prompt = self._order.prompt_tokens
+        new = sum(len(each.answer.tokens) for each in completions)
         details = _details(completions[0])
         if len(completions) > 1:
             details["wei"] = str(sum(each.cost for each in completions))

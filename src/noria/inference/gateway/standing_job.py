@@ -53,8 +53,11 @@ class StandingJob:
     """
 
     def __init__(self, open_job: OpenJob, budget: int, notify: Callable[[str], None]) -> None:
-        self._open_job, self._budget, self._notify = open_job, budget, notify
-        self._remaining, self._spent = budget, 0
+        self._open_job = open_job
+        self._budget = budget
+        self._notify = notify
+        self._remaining = budget
+        self._spent = 0
         self._job: StreamingJob | None = None
         self._problem = "no job is open: try again later"
         self._clock = asyncio.get_running_loop().time
@@ -107,7 +110,8 @@ class StandingJob:
             async with self._open_job(self._remaining) as job:
                 if self.number:
                     self._renewable_at = self._clock() + RENEWAL_SECONDS
-                self._job, self.number = job, job.number
+                self._job = job
+                self.number = job.number
                 self._notify(f"job {job.number} is open, with {', '.join(map(checksum_address, job.miners))}")
                 self.ready.set()
                 reason = await race(job.wait_closed(), self._renewal.wait())
@@ -116,7 +120,8 @@ class StandingJob:
             if self._job is not None:
                 # The user may have topped up the job on chain, which does not raise this budget.
                 self._remaining = min(self._remaining, self._job.remaining)
-                self._spent, self._job = self.spent, None
+                self._spent = self.spent
+                self._job = None
 
     async def choose(
         self, fuel: int, exclude: Set[Address], prefer: Address | None = None

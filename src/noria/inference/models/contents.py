@@ -21,7 +21,8 @@ def declared_blobs(module: bytes) -> tuple[Attachment, Attachment]:
     """Return the weights and tokeniser that a plain or guided program names, or raise `UnsupportedModel`."""
     try:
         blobs = {blob.name: blob for blob in attachments(module)}
-        weights, tokeniser = blobs["model"], blobs["tokeniser"]
+        weights = blobs["model"]
+        tokeniser = blobs["tokeniser"]
     except (InvalidProgram, KeyError) as error:
         raise UnsupportedModel(_NO_MODEL) from error
     named = weights.id, weights.size, tokeniser.id, tokeniser.size

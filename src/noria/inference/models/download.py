@@ -138,7 +138,8 @@ def _pieces(
             if offset < file.size_bytes and response.length != 0:
                 raise ConnectionError("the connection broke")
     except (OSError, HTTPException, ValueError) as error:
-        reason, remedy = getattr(error, "reason", error), f"check the network and {HUB_VARIABLE}"
+        reason = getattr(error, "reason", error)
+        remedy = f"check the network and {HUB_VARIABLE}"
         if isinstance(error, HTTPError):
             error.close()
             reason, remedy = f"HTTP status {error.code}", _REMEDIES.get(error.code, remedy)
@@ -155,7 +156,8 @@ def _open(request: urllib.request.Request, progress: Progress | None) -> HTTPRes
             raise DownloadFailed(f"{TOKEN_VARIABLE} has spaces or unusual characters; copy the token again")
         request.add_unredirected_header("Authorization", f"Bearer {token}")
     silence_seconds = float(os.environ.get(SILENCE_VARIABLE) or SILENCE_SECONDS)
-    opener, pauses = urllib.request.build_opener(_Redirects), 0
+    opener = urllib.request.build_opener(_Redirects)
+    pauses = 0
     while True:
         try:
             # A request counts its redirects, so each attempt needs a new one.
@@ -179,7 +181,8 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
     """Keeps the token in a redirect within the hub. Another host, port or scheme never gets it."""
 
     def redirect_request(self, req: urllib.request.Request, *details: Any) -> urllib.request.Request | None:
-        following, token = super().redirect_request(req, *details), req.get_header("Authorization")
+        following = super().redirect_request(req, *details)
+        token = req.get_header("Authorization")
         if following and token and urlsplit(following.full_url)[:2] == urlsplit(req.full_url)[:2]:
             following.add_unredirected_header("Authorization", token)
         return following

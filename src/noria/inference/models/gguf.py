@@ -61,7 +61,8 @@ def read_gguf(path: Path) -> Source:
     if metadata.get("split.count", 1) not in (0, 1):
         raise UnsupportedModel(f"{path} is one part of a model; join the parts with llama-gguf-split --merge")
     architecture = shown(metadata.get("general.architecture"))
-    implied, prefix = architecture_settings(path, architecture), f"{architecture}."
+    implied = architecture_settings(path, architecture)
+    prefix = f"{architecture}."
     own = {key.removeprefix(prefix): value for key, value in metadata.items() if key.startswith(prefix)}
     shape = validate(path, own, _Shape)
     head_size = shape.head_size or shape.embedding_length // shape.heads

@@ -57,7 +57,8 @@ class _Cursor:
         self._elements_left = ELEMENTS_MAX
 
     def take(self, size: int) -> bytes:
-        start, self.position = self.position, self.position + size
+        start = self.position
+        self.position = self.position + size
         if self.position > HEADER_BYTES_MAX:
             raise malformed(self._path, f"its header exceeds {HEADER_BYTES_MAX >> 20} MiB")
         if self.position > len(self._data):
@@ -83,13 +84,15 @@ class _Cursor:
         kind = self.integer(4)
         if kind != _ARRAY:
             return self._values(kind, 1)[0]
-        kind, count = self.integer(4), self.count(8, self._elements_left, "array elements")
+        kind = self.integer(4)
+        count = self.count(8, self._elements_left, "array elements")
         self._elements_left -= count
         return self._values(kind, count)
 
     def tensor(self) -> StoredTensor:
         sizes = [self.integer(8) for _ in range(self.count(4, DIMENSIONS_MAX, "dimensions"))]
-        kind, offset = self.integer(4), self.integer(8)
+        kind = self.integer(4)
+        offset = self.integer(8)
         return StoredTensor(self._path, offset, _ENCODINGS.get(kind, f"type {kind}"), tuple(reversed(sizes)))
 
     def _values(self, kind: int, count: int) -> list[object]:

@@ -151,7 +151,8 @@ def _optional(path: Path, kind: type[T]) -> T:
 
 def _pre_tokeniser(tokeniser: _Tokeniser) -> str:
     """Return GGUF's name for the way in which the tokeniser splits text into words."""
-    splitter, model = tokeniser.pre_tokenizer or _Splitter("none"), tokeniser.model
+    splitter = tokeniser.pre_tokenizer or _Splitter("none")
+    model = tokeniser.model
     steps = splitter.pretokenizers or (splitter,)
     name = _PRE_TOKENISERS.get(tuple(_patterns(steps)))
     if name is None or not (model.byte_level or steps[-1].type == "ByteLevel"):

@@ -27,7 +27,8 @@ def megabytes(size_bytes: int) -> str:
 
 def require_memory(size_bytes: int) -> None:
     """Raise `ModelTooLarge` if the machine or its container is too small."""
-    needed, total = size_bytes + RESERVE_BYTES, total_memory_bytes()
+    needed = size_bytes + RESERVE_BYTES
+    total = total_memory_bytes()
     if needed > total:
         raise ModelTooLarge(
             f"the model needs {megabytes(needed)} of memory, but this machine has {megabytes(total)}; "
@@ -38,7 +39,8 @@ def require_memory(size_bytes: int) -> None:
 def require_disk(folder: Path, size_bytes: int) -> None:
     """Raise `ModelTooLarge` if the disk of `folder`, which need not exist yet, is too full."""
     existing = next(path for path in (folder, *folder.parents) if path.exists())
-    needed, free = size_bytes + RESERVE_BYTES, shutil.disk_usage(existing).free
+    needed = size_bytes + RESERVE_BYTES
+    free = shutil.disk_usage(existing).free
     if needed > free:
         raise ModelTooLarge(
             f"the model needs {megabytes(needed)} in {folder}, but {megabytes(free)} are free; "

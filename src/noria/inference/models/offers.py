@@ -60,10 +60,13 @@ class OfferedModels:
         *,
         workers: int = 0,
     ) -> None:
-        self._store, self._memory_bytes, self._transport = store, memory_bytes, install_through
+        self._store = store
+        self._memory_bytes = memory_bytes
+        self._transport = install_through
         self._found: dict[bytes, OfferedModel | str] = {}
         """Each program of the installed models, or why it is not offered. Plain ones come first."""
-        self._workers, self._installed = workers, 0
+        self._workers = workers
+        self._installed = 0
         self._caches = self._cache_bytes = 0
         self._scanning = asyncio.Lock()
         self._scans = 0
@@ -117,7 +120,8 @@ class OfferedModels:
         programs: dict[bytes, OfferedModel | str] = {}
         found: dict[bytes, OfferedModel | str] = {}
         for model in self._store.installed()[:MODELS_MAX]:
-            program, problem = model.program_id, ""
+            program = model.program_id
+            problem = ""
             try:
                 offer = OfferedModel(
                     model.source, model.size_bytes, ModelPlan(model.model_path).context_bytes
@@ -126,7 +130,8 @@ class OfferedModels:
                 problem = "the model's file is damaged: install it again"
             else:
                 if offer.file_bytes + offer.context_bytes > self._memory_bytes:
-                    needed, have = (offer.file_bytes + offer.context_bytes) >> 20, self._memory_bytes >> 20
+                    needed = (offer.file_bytes + offer.context_bytes) >> 20
+                    have = self._memory_bytes >> 20
                     problem = f"the model needs {needed} MiB of memory, and the miner can spare {have} MiB"
             found[program] = problem or offer
             for each, source in model.sources().items():
@@ -142,10 +147,8 @@ class OfferedModels:
     async def answer(self, request: Models, peer: PeerId) -> ModelList:
         """List the models, and begin to install the requested one if that is allowed."""
         await self.refresh()
-        models, wanted = (
-            [program for program in self._found if self.get(program)][:MODELS_MAX],
-            request.install,
-        )
+        models = [program for program in self._found if self.get(program)][:MODELS_MAX]
+        wanted = request.install
         if wanted is None or self.get(wanted):
             return ModelList(models)
         if isinstance(problem := self._found.get(wanted), str):

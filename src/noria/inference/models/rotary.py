@@ -26,7 +26,8 @@ class LlamaScaling(msgspec.Struct):
         """Return 1 for pairs that turn often in the original context, and up to `factor` for slower ones."""
         with localcontext(Context(prec=30, rounding=ROUND_HALF_EVEN)):
             factor, low, high, context = map(Decimal, msgspec.structs.astuple(self))
-            logarithm, divisors = Decimal(base).ln(), []
+            logarithm = Decimal(base).ln()
+            divisors = []
             for pair in range(min(pairs, _PAIRS_MAX)):
                 turns = context / _TURN / (logarithm * pair / pairs).exp()
                 kept = 0 if turns <= low else 1 if turns >= high else (turns - low) / (high - low)

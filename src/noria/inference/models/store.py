@@ -143,7 +143,8 @@ class ModelStore:
 
     def find(self, name_or_id: str) -> InstalledModel:
         """Return the model with this name or id, or raise `UnknownModel`."""
-        models, program = self.installed(), parse_id(name_or_id)
+        models = self.installed()
+        program = parse_id(name_or_id)
         for model in models:
             if model.program_id == program or model.name == name_or_id.strip().lower():
                 return model

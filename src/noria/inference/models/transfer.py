@@ -37,7 +37,9 @@ class ModelFiles:
     def __init__(
         self, store: ModelStore, *, only: ProgramId | None = None, others: BlobSource | None = None
     ) -> None:
-        self._store, self._only, self._others = store, only, others
+        self._store = store
+        self._only = only
+        self._others = others
 
     def open(self, name: BlobName) -> BinaryIO | None:
         """Open a file, or return `None` if it is unknown or unreadable."""

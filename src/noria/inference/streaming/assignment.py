@@ -111,7 +111,8 @@ class StreamingAssignment(DirectedAssignment):
 
     def watch(self) -> None:
         """Abandon the units that have stalled or that the cap cannot pay."""
-        budget, is_first = self.budget, True
+        budget = self.budget
+        is_first = True
         spare = budget.cap - self.owed
         for unit in [unit for unit in self.units.values() if not unit.is_done]:
             is_unpaid = unit.fuel_after(1) * budget.price - unit.cost > max(0, spare)
@@ -224,7 +225,8 @@ class StreamingAssignment(DirectedAssignment):
         unit = self.units.get(result.number)
         if unit is None or self.ended.is_set():
             return
-        order, input_id = unit.order, blob_id(unit.order.input)
+        order = unit.order
+        input_id = blob_id(unit.order.input)
         is_shortened = (
             order.fuel_bound is not None
             and result.status == Status.OUT_OF_FUEL

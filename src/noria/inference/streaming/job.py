@@ -133,7 +133,8 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
 
     def _fund(self, assignment: StreamingAssignment) -> None:
         """Raise a working miner's cap before it runs out, because that takes a block."""
-        budget, step = assignment.budget, self._config.plan.share // 2
+        budget = assignment.budget
+        step = self._config.plan.share // 2
         is_working = any(not unit.is_cancelled for unit in assignment.units.values())
         if not is_working or budget.raising or not self._free or self._clock() < self._raise_at:
             return

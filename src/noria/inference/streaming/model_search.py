@@ -71,9 +71,13 @@ class ModelSearch:
         size_bytes: int = 0,
         notify: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._access, self._transport, self._program = access, transport, program
-        self._request, self._notify = Models(program if install else None), notify
-        self._guided, self._install_seconds = guided, INSTALL_SECONDS + size_bytes // INSTALL_BYTES_PER_SECOND
+        self._access = access
+        self._transport = transport
+        self._program = program
+        self._request = Models(program if install else None)
+        self._notify = notify
+        self._guided = guided
+        self._install_seconds = INSTALL_SECONDS + size_bytes // INSTALL_BYTES_PER_SECOND
 
     async def draw(
         self,
@@ -110,7 +114,8 @@ class ModelSearch:
                     capacities[miner] = found.capacity
         waiting = draw_order(capacities, random.SystemRandom())[:ASKED_MAX]
         loop = asyncio.get_running_loop()
-        deadline, has_notified = loop.time() + self._install_seconds, False
+        deadline = loop.time() + self._install_seconds
+        has_notified = False
         offers: list[ModelOffer] = []
         while True:
             for group in groups(waiting):

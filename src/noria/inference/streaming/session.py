@@ -27,7 +27,8 @@ class StreamingSession:
     """Sends one miner its orders, and polls it."""
 
     def __init__(self, assignment: StreamingAssignment, connection: Connection) -> None:
-        self._assignment, self._connection = assignment, connection
+        self._assignment = assignment
+        self._connection = connection
         self._applying = asyncio.Lock()
 
     async def exchange(self) -> None:
@@ -44,7 +45,8 @@ class StreamingSession:
             raise errors.exceptions[0] from None
 
     async def _order(self) -> None:
-        assignment, claimant = self._assignment, self._assignment.claimant
+        assignment = self._assignment
+        claimant = self._assignment.claimant
         while True:
             assignment.has_orders.clear()
             if (found := assignment.next_order()) is None:
@@ -70,7 +72,8 @@ class StreamingSession:
 
     async def _poll(self, polling: set[int], index: int) -> None:
         """Poll if there is news for the miner, or if none of the other pollers is `polling`."""
-        assignment, connection = self._assignment, self._connection
+        assignment = self._assignment
+        connection = self._connection
         while True:
             while polling and not assignment.has_news.is_set():
                 await assignment.has_news.wait()

@@ -68,7 +68,10 @@ class UnitStream:
         on_cancel: Callable[[], None],
         model_bytes: int = 0,
     ) -> None:
-        self.miner, self.order, self._price, self._on_cancel = miner, order, price, on_cancel
+        self.miner = miner
+        self.order = order
+        self._price = price
+        self._on_cancel = on_cancel
         self.fuel = 0
         self.output = bytearray()
         self.is_sent = self.is_accepted = self.is_cancelled = False
@@ -142,19 +145,23 @@ class UnitStream:
         return self._justified(len(self.output) + records * self.order.record_bytes)
 
     def _justified(self, output_bytes: int) -> int:
-        bound, limit = self.order.fuel_bound, self.order.fuel_limit
+        bound = self.order.fuel_bound
+        limit = self.order.fuel_limit
         return limit if bound is None else min(limit, bound(output_bytes))
 
     def receive(self, partial: Partial) -> None:
         """Accept output, which may repeat earlier bytes, or raise `InvalidClaim`."""
-        offset, data, have = partial.offset, partial.data, len(self.output)
+        offset = partial.offset
+        data = partial.data
+        have = len(self.output)
         if offset > have:
             raise InvalidClaim(f"it skipped bytes {have} to {offset} of unit {partial.number}")
         if not data.startswith(self.output[offset : offset + len(data)]):
             raise InvalidClaim(f"it changed output of unit {partial.number} that it had sent")
         if partial.fuel > (most := self._justified(offset + len(data))):
             raise InvalidClaim(f"it claimed {partial.fuel} fuel for output that costs at most {most}")
-        new, new_fuel = data[have - offset :], max(0, partial.fuel - self.fuel)
+        new = data[have - offset :]
+        new_fuel = max(0, partial.fuel - self.fuel)
         self.output += new
         self.fuel += new_fuel
         if not new or self.is_cancelled:

@@ -139,7 +139,8 @@ def _rules_out(error: ValidationError) -> bool:
 
 
 def _fault(schema: Schema, error: ValidationError) -> Fault:
-    path, keyword = tuple(error.absolute_path), error.validator
+    path = tuple(error.absolute_path)
+    keyword = error.validator
     if keyword == "required":
         missing = next(name for name in error.validator_value if name not in error.instance)
         return _at(schema, (*path, missing), keyword, "is missing, although it is required")

@@ -65,7 +65,8 @@ class AnswerForm:
             raise InvalidRequest(
                 "tools", f"a tool's name is unusable: give each its own, of 1 to {NAME_BYTES_MAX} bytes"
             )
-        self._style, self._options = style, (must_call, parallel and style.separator is not None, thinking)
+        self._style = style
+        self._options = (must_call, parallel and style.separator is not None, thinking)
         self.grammar, self._tools, self._schema = _compile(style, *texts, *self._options)
 
     def reader(self) -> Reader:
@@ -86,7 +87,8 @@ def _text(field: str, value: Any) -> bytes:
 def _compile(
     style: CallStyle, tools_text: bytes, schema_text: bytes, must_call: bool, parallel: bool, thinking: bool
 ) -> tuple[Automaton | None, dict[str, Schema], Schema | None]:
-    field, deadline = "tools", time.thread_time() + VALIDATION_SECONDS
+    field = "tools"
+    deadline = time.thread_time() + VALIDATION_SECONDS
     try:
         tools = {name: Schema(source, deadline) for name, source in json.loads(tools_text).items()}
         field = "response_format"
@@ -103,7 +105,8 @@ def _compile(
         return None, tools, schema
     # Without steps, all values are free. That is the last resort if the guest cannot hold the automaton.
     for steps in (STEPS_MAX, 0):
-        builder, budget = Builder(), Budget(steps)
+        builder = Builder()
+        budget = Budget(steps)
         # Failed attempts cost steps too, so many tools begin with less detail, and share the free values.
         details = DETAILS[(len(tools) > 3) + (len(tools) > 32) :]
         if details != DETAILS:
@@ -158,7 +161,8 @@ def _fitted(
 
 def _with_calls(style: CallStyle, arguments: dict[str, Term], content: Term, parallel: bool) -> Term:
     """Match the content or calls. `Reader` recognises a call at the same `COMMIT`."""
-    tag, separator = call_tag(style), chain((style.separator or "").strip(), _GAP)
+    tag = call_tag(style)
+    separator = chain((style.separator or "").strip(), _GAP)
     key = either(chain(",", _GAP, f'"{style.arguments_key}":', (COMMIT,), either("", " ")))
     named = (
         chain(json.dumps(name, ensure_ascii=False), key, ANY_OBJECT if term == NOTHING else term)

@@ -66,7 +66,8 @@ def compiled(pattern: str) -> Any:
     if len(pattern) > LENGTH_MAX:
         raise ValueError("the pattern is too long")
     # The package unrolls counts when it compiles, so ((a{999}){999}){999} would exhaust the memory.
-    tokens, sizes = _tokens(pattern.removeprefix("(?i)")), [[0]]
+    tokens = _tokens(pattern.removeprefix("(?i)"))
+    sizes = [[0]]
     for token in tokens:
         if token in ("(?", r"\g", r"\N"):
             raise ValueError("the pattern is not ECMA-262")
@@ -99,14 +100,16 @@ def pattern_term(pattern: str, budget: Budget) -> tuple[Term, list[str]]:
 
     def group(margin: Term) -> Term:
         options: list[Term] = []
-        parts, after = [margin], margin
+        parts = [margin]
+        after = margin
         while True:
             token = tokens.pop() if tokens else ")"
             if token in ("|", ")"):
                 options.append(chain(*parts, after))
                 if token == ")":
                     return either(*options)
-                parts, after = [margin], margin
+                parts = [margin]
+                after = margin
             elif counts := _counts(token):
                 budget.spend(5 * (counts[1] or counts[0]))
                 parts[-1] = repeat(parts[-1], *counts)

@@ -46,8 +46,11 @@ class Reader:
         parallel: bool,
         thinking: bool,
     ) -> None:
-        self._style, self._tools, self._schema = style, tools, schema
-        self._must_call, self._parallel = must_call, parallel
+        self._style = style
+        self._tools = tools
+        self._schema = schema
+        self._must_call = must_call
+        self._parallel = parallel
         self._step = self._before_thought if thinking else self._before_answer
         self._held = self._content = self._reasoning = ""
         self._has_thought = False
@@ -57,7 +60,9 @@ class Reader:
 
     def feed(self, text: str) -> Delta:
         """Return the new content and reasoning. What may begin a marker is withheld."""
-        content, reasoning, step = len(self._content), len(self._reasoning), None
+        content = len(self._content)
+        reasoning = len(self._reasoning)
+        step = None
         self._held += text
         while step != self._step:
             (step := self._step)()
@@ -115,7 +120,8 @@ class Reader:
             if self._tag in self._held:
                 self._step = self._in_calls
         else:
-            self._content, self._held = self._content + self._held, ""
+            self._content = self._content + self._held
+            self._held = ""
 
     def _in_calls(self) -> None:
         """Hold everything until `finish`."""
@@ -133,7 +139,8 @@ class Reader:
         return found
 
     def _calls(self, deadline: float, is_cut: bool) -> tuple[Call, ...]:
-        style, calls = self._style, list[Call]()
+        style = self._style
+        calls = list[Call]()
         opening, closing, separator = (
             regex.escape(text.strip()) for text in (style.opening, style.closing, style.separator or "")
         )
@@ -162,7 +169,8 @@ class Reader:
             raise InvalidAnswer(is_cut, fault, tool) from None
         if violation := fault_in_value(schema, value, deadline):
             raise InvalidAnswer(is_cut, violation, tool)
-        text, self._held = self._held[:end], self._held[end:]
+        text = self._held[:end]
+        self._held = self._held[end:]
         return text
 
 

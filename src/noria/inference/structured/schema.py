@@ -42,7 +42,8 @@ class Schema:
         """The schema for each value of ``$ref``."""
         self.names: set[str] = set()
         """The keys that the schema declares or requires."""
-        self._source, self._deadline = source, deadline
+        self._source = source
+        self._deadline = deadline
         self._references: dict[str, str] = {}
         self._waiting: list[tuple[str, Any]] = []
         self._unevaluated: list[dict[str, Any]] = []

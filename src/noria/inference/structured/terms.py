@@ -92,7 +92,9 @@ class Builder:
 
     def add(self, term: Term, budget: Budget, *, is_start: bool = False) -> None:
         """Build a term's states, which later terms reuse. After `TooComplex`, nothing has changed."""
-        edges, states, first = len(self.edges), len(self._numbers), frozenset([term])
+        edges = len(self.edges)
+        states = len(self._numbers)
+        first = frozenset([term])
         self._waiting = [(START, first)] if is_start else []
         try:
             if not is_start:
@@ -141,10 +143,12 @@ def _outermost(term: Term) -> tuple[Term, object, Term]:
 def moves(state: frozenset[Term], budget: Budget) -> dict[int, list[Term]]:
     """Return disjoint symbol sets in ascending order, each with the readings that follow it."""
     following: dict[int, list[Term]] = {}
-    seen, waiting = set(state), list(state)
+    seen = set(state)
+    waiting = list(state)
     while waiting:
         term = waiting.pop()
-        first, rest = term[0], term[1:]
+        first = term[0]
+        rest = term[1:]
         if isinstance(first, Choice):
             budget.spend(len(first.options) * (1 + len(rest) // 8))
             waiting += (new := {option + rest for option in first.options} - seen)

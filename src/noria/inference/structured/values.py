@@ -50,7 +50,9 @@ class Values:
     """Makes the terms for one schema. May raise `TooComplex` or `RecursionError`."""
 
     def __init__(self, targets: dict[str, Any], detail: Detail, budget: Budget) -> None:
-        self._targets, self._detail, self._budget = targets, detail, budget
+        self._targets = targets
+        self._detail = detail
+        self._budget = budget
         self._known: dict[tuple[int, ...], tuple[Term, Parts]] = {}
         self._depth = 0
 

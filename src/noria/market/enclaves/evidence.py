@@ -128,7 +128,8 @@ def verify_attestation(
     The root of trust is Intel's, or the test root if `simulated`. Nothing that a node or a miner says may
     decide `simulated` for an enclave that is to get a key.
     """
-    quote, root = attestation.quote, TEST_ROOT if simulated else INTEL_ROOT
+    quote = attestation.quote
+    root = TEST_ROOT if simulated else INTEL_ROOT
     try:
         claims = verify_quote(quote, attestation.collateral, at, root=root, max_age_seconds=FRESH_SECONDS)
     except InvalidQuote as error:

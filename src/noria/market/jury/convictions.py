@@ -24,7 +24,9 @@ class ConvictionWatch:
     """Searches the court's events. A conviction counts before it is final: the receipt exists either way."""
 
     def __init__(self, access: ChainAccess, miner: Address, pause: Pause) -> None:
-        self._access, self._miner, self._pause = access, miner, pause
+        self._access = access
+        self._miner = miner
+        self._pause = pause
         self._searched = 0
 
     async def step(self, head: Head) -> None:

@@ -73,12 +73,16 @@ class JuryDuty:
     def __init__(
         self, access: ChainAccess, key: PrivateKey, sender: TransactionSender, engines: Engines
     ) -> None:
-        self._access, self._key, self._sender, self._engines = access, key, sender, engines
+        self._access = access
+        self._key = key
+        self._sender = sender
+        self._engines = engines
         self._cases: dict[int, _Followed] = {}
         self._last_case: int | None = None
         self._phase_blocks = self._previews = 0
         self._core = asyncio.Lock()
-        self._runs, self._sends = BackgroundTasks("jury"), BackgroundTasks("jury")
+        self._runs = BackgroundTasks("jury")
+        self._sends = BackgroundTasks("jury")
         self.answered = self.silent = self.earned = 0
         self.problem = ""
 
@@ -97,7 +101,8 @@ class JuryDuty:
         self._admit(case_count)
         if not self._cases or (rules := await views.read_court_rules(self._access)) is None:
             return
-        self._phase_blocks, self._previews = rules.phase_blocks, 0
+        self._phase_blocks = rules.phase_blocks
+        self._previews = 0
         final = await self._access.finalised_number()
         for number, followed in list(self._cases.items()):
             # A reorganisation can also lower the head.
@@ -126,7 +131,8 @@ class JuryDuty:
             self._cases[number].stop()
             self._cases[number] = _Followed(case.unit_id)
         followed = self._cases[number]
-        followed.fee, followed.due_block = juror.fee, head.number + self._interval
+        followed.fee = juror.fee
+        followed.due_block = head.number + self._interval
         if case.stage is Stage.ASKED:
             await self._draw(case, followed, head)
         elif case.stage is Stage.SEALING and juror.seats:
@@ -225,7 +231,8 @@ class JuryDuty:
         return blake3(NONCE_TAG + self._key.secret + self._access.genesis_root + case.unit_id)
 
     def _commitment(self, case: Case, answer: Answer) -> bytes:
-        root, miner = self._access.genesis_root, self._key.address
+        root = self._access.genesis_root
+        miner = self._key.address
         return calls.answer_commitment(root, case.unit_id, miner, answer, self._nonce(case))
 
     # ------------------------------------------------------------ transactions
@@ -235,7 +242,8 @@ class JuryDuty:
             return
         has_room = len(self._sends) < SENDS_MAX
         for each in cases:
-            each.is_sending, each.due_block = has_room, 0
+            each.is_sending = has_room
+            each.due_block = 0
         if has_room:
             self._sends.spawn(self._transact(call, gas, cases, reveals))
 
@@ -259,7 +267,9 @@ class JuryDuty:
                     _log.info("jury_answered", unit=each.unit and each.unit.hex())
         finally:
             for each in cases:
-                each.is_sending, each.fee, each.due_block = False, 0, 0
+                each.is_sending = False
+                each.fee = 0
+                each.due_block = 0
 
     def _report(self, problem: str) -> None:
         if problem != self.problem:

@@ -54,7 +54,9 @@ class WorkerEngines:
     """
 
     def __init__(self, programs: Mapping[ProgramId, Path], cache: Path, *, is_local: bool) -> None:
-        self._programs, self._cache, self._is_local = programs, cache, is_local
+        self._programs = programs
+        self._cache = cache
+        self._is_local = is_local
         self._compilations: dict[tuple[ProgramId, str], asyncio.Task[None]] = {}
         self._tasks = BackgroundTasks("jury compiler", expected=CANNOT_RUN)
 

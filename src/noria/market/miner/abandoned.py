@@ -33,7 +33,8 @@ class AbandonedUnits:
     def __len__(self) -> int:
         """Return the number of abandoned units that are not yet offset."""
         now = self._clock()
-        waited, self._updated_at = now - self._updated_at, now
+        waited = now - self._updated_at
+        self._updated_at = now
         self.offset(waited / WAIT_FACTOR)
         return len(self._seconds)
 

@@ -45,7 +45,8 @@ class Declined(Refusal):
 
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(f"{kind}: {message}"[:REASON_BYTES_MAX])
-        self.kind, self.explanation = kind, message[:REASON_BYTES_MAX]
+        self.kind = kind
+        self.explanation = message[:REASON_BYTES_MAX]
 
 
 def check_version(hello: Hello) -> None:

@@ -112,18 +112,24 @@ class Assignment:
         *,
         pinned: bool,
     ) -> None:
-        self.record, self.job, self.on_chain, self.pinned = record, job, on_chain, pinned
-        self._signer, self._weight_rules = signer, signer.rules(job.opened_block)
+        self.record = record
+        self.job = job
+        self.on_chain = on_chain
+        self.pinned = pinned
+        self._signer = signer
+        self._weight_rules = signer.rules(job.opened_block)
         self.peer: str | None = None
         self.keys: AdmittedKeys | None = None
-        self.is_native, self.is_expelled = record.program == NATIVE_PROGRAM, False
+        self.is_native = record.program == NATIVE_PROGRAM
+        self.is_expelled = False
         self.is_canonical = True
         self.has_wages = False
         self.closing = False
         self.problem = ""
         self.flush = False
         self.spent_seconds = 0.0
-        self.paid, self.credited = record.paid, record.credited
+        self.paid = record.paid
+        self.credited = record.credited
         self.note = ""
         self.offers: list[BatchOffer] = []
         self.units: dict[int, OrderedUnit] = {}
@@ -157,7 +163,8 @@ class Assignment:
     @property
     def voucher(self) -> HeldVoucher | None:
         """The latest payment voucher."""
-        total, signature = self.record.voucher_total, self.record.voucher_signature
+        total = self.record.voucher_total
+        signature = self.record.voucher_signature
         return HeldVoucher(total, Signature(signature)) if signature else None
 
     @property
@@ -195,7 +202,8 @@ class Assignment:
         native: NativeOrder | None = None,
     ) -> Refused | None:
         """Queue a unit with its open folder, or return a refusal. Ordering it again has no effect."""
-        number, digest = unit.number, unit_digest(unit)
+        number = unit.number
+        digest = unit_digest(unit)
         known = self.units.get(number)
         if known is not None:
             return None if known.digest == digest else _number_in_use(number)
@@ -304,7 +312,8 @@ class Assignment:
     def begin(self) -> OrderedUnit:
         """Dequeue the next unit and mark it as running. Check `may_begin` first."""
         unit = self._queue.popleft()
-        unit.state, unit.begun_seconds = UnitStage.RUNNING, time.monotonic()
+        unit.state = UnitStage.RUNNING
+        unit.begun_seconds = time.monotonic()
         self.running += 1
         self.streams.add(unit)
         return unit
@@ -314,7 +323,8 @@ class Assignment:
         if not self._mark_stopped(unit):
             self._discard_output(finished)
             return
-        unit.finished, unit.future = finished, None
+        unit.finished = finished
+        unit.future = None
         if not self._weight(unit, finished):
             unit.parts, unit.has_input = (), False  # Only a work certificate needs the input again.
         if unit.commit_first:

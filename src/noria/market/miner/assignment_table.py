@@ -64,9 +64,12 @@ class AssignmentTable:
     """
 
     def __init__(self, context: MinerContext) -> None:
-        self._context, self._chain = context, context.chain
-        self._journal, self._uploads_of = context.journal, context.uploads_of
-        self._pause, self_check = context.pause, None
+        self._context = context
+        self._chain = context.chain
+        self._journal = context.journal
+        self._uploads_of = context.uploads_of
+        self._pause = context.pause
+        self_check = None
         if self._pause is not None:
             self._pause.on_begin, self_check = self._on_pause, SelfCheck(context.pool, self._pause)
         self.scheduler = UnitScheduler(context, self.release, self_check)
@@ -162,7 +165,8 @@ class AssignmentTable:
 
     async def _load_results(self, active: ActiveAssignment) -> None:
         """Load the unacknowledged results from the journal."""
-        assignment_id, generation = active.assignment.record.id, active.assignment.generation
+        assignment_id = active.assignment.record.id
+        generation = active.assignment.generation
         receipts = await self._journal.unacknowledged(assignment_id)
         long = [(BlobId(Hash32(r.output_id)), r.output_bytes) for r in receipts if r.output is None]
         if not active.assignment.is_native:  # The host keeps native outputs.
@@ -313,7 +317,8 @@ class AssignmentTable:
         if assignment.is_native:
             assignment.stale_outputs.clear()
         elif assignment.stale_outputs:
-            stale_outputs, assignment.stale_outputs = assignment.stale_outputs, []
+            stale_outputs = assignment.stale_outputs
+            assignment.stale_outputs = []
             self._tasks.spawn(self._drop(assignment.record.id, assignment.generation, stale_outputs))
         if self.problem or self._is_stopping or not (records := assignment.release()):
             return None
@@ -359,9 +364,11 @@ class AssignmentTable:
     def _on_refresh(self, assignment: Assignment) -> None:
         """React to fresh chain state: continue the job, or stop its units if it is over."""
         if assignment.closing or not assignment.is_canonical:
-            reason, message = "closing", "the job is over"
+            reason = "closing"
+            message = "the job is over"
             if not assignment.closing:
-                reason, message = "cancelled", "a reorganisation removed the job"
+                reason = "cancelled"
+                message = "a reorganisation removed the job"
             self.scheduler.cancel(assignment, assignment.units, reason, message)
         elif assignment.streams.is_deserted:
             self._end_streams(assignment, "the requester stopped polling")
@@ -428,7 +435,8 @@ def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
 
 def _placeholders(record: AssignmentRecord, signer: ReceiptSigner) -> tuple[Job, ChainAssignment]:
     """Build placeholders for a job and an assignment until they return to the canonical chain."""
-    no_address, zero = Address(bytes(20)), Wei(0)
+    no_address = Address(bytes(20))
+    zero = Wei(0)
     job = Job(
         number=record.job,
         state=JobState.OPEN,

@@ -67,7 +67,9 @@ class AdmittedKeys:
             await enclave.admit(put.job, program, put.data)
         finally:
             self.is_admitting = False
-        self.signer, self.count, self.latest = signer, count, put.data
+        self.signer = signer
+        self.count = count
+        self.latest = put.data
         return Stored(WRAPPED_KEY_BYTES, complete=True)
 
 

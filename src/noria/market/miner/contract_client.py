@@ -30,7 +30,9 @@ class MinerContracts:
     """Reads the market contracts through `access` and calls them from the miner's account with `sender`."""
 
     def __init__(self, access: ChainAccess, sender: TransactionSender) -> None:
-        self._access, self._sender, self._miner = access, sender, sender.address
+        self._access = access
+        self._sender = sender
+        self._miner = sender.address
 
     async def job(self, job: int) -> Job | None:
         """Return a job, or None if it does not exist."""
@@ -79,7 +81,8 @@ class MinerContracts:
         self, batch: BatchCommitment, voucher: HeldVoucher | None, approval: Signature | None
     ) -> TransactionResult | None:
         """Before ``wages``: commit a batch with its approval, or else with the payment voucher."""
-        job, k = batch.job, batch.k
+        job = batch.job
+        k = batch.k
         if approval is not None:
             return await self._send(commit_approved_call(job, k, batch, approval))
         total, signature = (voucher.total, voucher.signature) if voucher else (0, NO_SIGNATURE)
@@ -89,7 +92,8 @@ class MinerContracts:
         self, job: int, k: int, batches: Sequence[tuple[Hash32, Signature]]
     ) -> TransactionResult | None:
         """Before ``wages``: claim payment for batches that were approved after their commit."""
-        roots, approvals = [root for root, _ in batches], [approval for _, approval in batches]
+        roots = [root for root, _ in batches]
+        approvals = [approval for _, approval in batches]
         return await self._send(approve_call(job, k, roots, approvals))
 
     async def finalize(self, job: int, k: int, roots: Sequence[Hash32]) -> TransactionResult | None:

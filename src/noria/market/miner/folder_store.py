@@ -95,7 +95,10 @@ class AssignmentFolders:
     """
 
     def __init__(self, store: BlobStore, disk: ThreadPoolExecutor, holder: str, bytes_max: int) -> None:
-        self._store, self._disk, self._holder, self._bytes_max = store, disk, holder, bytes_max
+        self._store = store
+        self._disk = disk
+        self._holder = holder
+        self._bytes_max = bytes_max
         self._open: dict[bytes, HeldFolder] = {}
         self._closed: dict[bytes, HeldFolder] = {}
         self._references: Counter[BlobId] = Counter()
@@ -256,7 +259,8 @@ class FolderStore:
     """The folders of all assignments. Use it from one event loop. The caller closes `store` afterwards."""
 
     def __init__(self, store: BlobStore, bytes_max: int = FOLDER_BYTES_MAX) -> None:
-        self._store, self._bytes_max = store, bytes_max
+        self._store = store
+        self._bytes_max = bytes_max
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="noria-folders")
         self._assignments: dict[int, AssignmentFolders] = {}
         # No unit survives a restart, so no folder needs its pins.

@@ -209,8 +209,10 @@ class MinerJournal:
     async def _flush(self) -> None:
         error: MinerJournalError | None = None
         while self._waiters:
-            statements, self._waiting = self._waiting, []
-            waiters, self._waiters = self._waiters, []
+            statements = self._waiting
+            self._waiting = []
+            waiters = self._waiters
+            self._waiters = []
             # After a lost write, the later ones would leave a gap in the receipts.
             error = error or await self._apply_patiently(statements)
             for waiter in waiters:

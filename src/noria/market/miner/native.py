@@ -114,7 +114,8 @@ class NativeHost(Protocol):
 
 def is_native(hello: Hello, job: Job) -> bool:
     """Return whether a job is native, or raise `Declined` (``wrong-terms``) if only some of its terms are."""
-    has_program, has_details = hello.program == NATIVE_PROGRAM, hello.details == NATIVE_DETAILS
+    has_program = hello.program == NATIVE_PROGRAM
+    has_details = hello.details == NATIVE_DETAILS
     if has_program != has_details or (has_program and (job.public or not job.directed)):
         raise Declined(
             "wrong-terms", "a native job has the native program and details, names its miners and is private"

@@ -111,7 +111,8 @@ class OutputStore:
         with self._lock:
             self._assignments[assignment_id] = held
             # A temporary holder keeps the outputs pinned while the old pins are released.
-            now, temporary = _holder(assignment_id), f"next-{_holder(assignment_id)}"
+            now = _holder(assignment_id)
+            temporary = f"next-{_holder(assignment_id)}"
             for pinned, released in ((temporary, now), (now, temporary)):
                 for output in held.outputs:
                     with suppress(BlobMissing):

@@ -41,8 +41,10 @@ class Pause:
     """
 
     def __init__(self, folder: Path) -> None:
-        self._file, self._reports = folder / PAUSE_FILE, folder / CONVICTIONS_FOLDER
-        self._reason, self._is_stored = "", True
+        self._file = folder / PAUSE_FILE
+        self._reports = folder / CONVICTIONS_FOLDER
+        self._reason = ""
+        self._is_stored = True
         self.on_begin: Callable[[], None] = lambda: None
         try:
             with self._file.open("rb") as file:

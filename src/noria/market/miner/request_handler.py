@@ -94,10 +94,17 @@ class WorkRequestHandler:
     def __init__(
         self, context: MinerContext, transport: TransportProtocol, assignments: AssignmentTable
     ) -> None:
-        self._chain, self._transport, self._assignments = context.chain, transport, assignments
-        self._uploads, self._uploads_of, self._journal = context.uploads, context.uploads_of, context.journal
-        self._signer, self._domain, self._clock = context.signer, context.domain, context.clock
-        self._hellos, self._offers = asyncio.Semaphore(HELLOS_MAX), asyncio.Semaphore(HELLOS_MAX)
+        self._chain = context.chain
+        self._transport = transport
+        self._assignments = assignments
+        self._uploads = context.uploads
+        self._uploads_of = context.uploads_of
+        self._journal = context.journal
+        self._signer = context.signer
+        self._domain = context.domain
+        self._clock = context.clock
+        self._hellos = asyncio.Semaphore(HELLOS_MAX)
+        self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
         self._stopped = False
         self.ask_price: int | None = None
@@ -157,7 +164,8 @@ class WorkRequestHandler:
         return encode_message(answer)
 
     async def _put(self, put: Put, active: ActiveAssignment) -> Stored:
-        record, keys = active.assignment.record, active.assignment.keys
+        record = active.assignment.record
+        keys = active.assignment.keys
         if active.assignment.is_expelled:
             await self._host().check_member(active.assignment.job.requester)
             active.assignment.is_expelled = False
@@ -213,7 +221,8 @@ class WorkRequestHandler:
         )
 
     def _authorised(self, peer: PeerId, message: Put | Order | Collect | Read) -> ActiveAssignment:
-        job, k = message.job, message.k
+        job = message.job
+        k = message.k
         active = self._assignments.at(job, k)
         if active is None or active.assignment.peer != peer:
             raise Declined("no-session", f"send Hello for assignment {k} of job {job} first")
@@ -252,7 +261,9 @@ class WorkRequestHandler:
             elif job.state is JobState.ENDED or active.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
         assignment = active.assignment
-        assignment.is_canonical, assignment.job, assignment.on_chain = True, job, on_chain
+        assignment.is_canonical = True
+        assignment.job = job
+        assignment.on_chain = on_chain
         if is_confidential and assignment.keys is None:
             assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
@@ -382,7 +393,8 @@ class WorkRequestHandler:
         if held is None:
             return
         record = assignment.record
-        record.voucher_total, record.voucher_signature = held.total, held.signature
+        record.voucher_total = held.total
+        record.voucher_signature = held.signature
         # No need to wait: the journal writes the voucher before the receipts that depend on it.
         self._journal.write_soon(journal_records.update_voucher(record.id, held.total, held.signature))
 

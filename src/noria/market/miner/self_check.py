@@ -28,7 +28,8 @@ class SelfCheck:
     """Repeats units in the workers that ran them, and pauses the miner after a difference."""
 
     def __init__(self, pool: WorkerPool, pause: Pause) -> None:
-        self._pool, self._pause = pool, pause
+        self._pool = pool
+        self._pause = pause
         self._tasks = BackgroundTasks("self-check", expected=(*CANNOT_RUN, PoolClosed))
 
     def draw(self) -> bool:

@@ -58,8 +58,11 @@ class MinerService:
         protocol: str,
         roots_in_window: Callable[[], Set[Hash32] | None] | None = None,
     ) -> None:
-        self._context, self._transport, self._protocol = context, transport, protocol
-        self._roots_in_window, self.pause = roots_in_window, context.pause
+        self._context = context
+        self._transport = transport
+        self._protocol = protocol
+        self._roots_in_window = roots_in_window
+        self.pause = context.pause
         self.native = context.native
         self._assignments = AssignmentTable(context)
         self._handler = WorkRequestHandler(context, transport, self._assignments)

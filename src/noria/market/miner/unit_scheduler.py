@@ -90,9 +90,15 @@ class UnitScheduler:
         on_unit_done: Callable[[Assignment], object],
         self_check: SelfCheck | None,
     ) -> None:
-        pool, workers, enclave = context.pool, context.workers, context.enclave
-        self._uploads, self._on_unit_done, self._self_check = context.uploads, on_unit_done, self_check
-        self.workers, self.enclave, self.models = workers, enclave, context.models
+        pool = context.pool
+        workers = context.workers
+        enclave = context.enclave
+        self._uploads = context.uploads
+        self._on_unit_done = on_unit_done
+        self._self_check = self_check
+        self.workers = workers
+        self.enclave = enclave
+        self.models = context.models
         self.native = context.native
         if self.native is not None:
             self.native.on_change = self.fill
@@ -173,7 +179,8 @@ class UnitScheduler:
         startable = [
             each for each in ready if each.keys is not None or (each in calls and calls[each].is_known)
         ]
-        in_pool, load = self._ordinary.in_pool, host.load
+        in_pool = self._ordinary.in_pool
+        load = host.load
         is_blocked = False
         for each in sorted(set(ready).difference(startable), key=_turn):
             if (call := calls.get(each)) is None:
@@ -222,7 +229,8 @@ class UnitScheduler:
         if self._short is not None and not self._ordinary.has_room:
             self._fill_burst(self._short)
         if self._burst is None and self._ordinary.in_pool > self.workers * UNITS_PER_WORKER:
-            self._burst, self._has_progress = self._loop.call_later(BURST_SECONDS, self._check_burst), False
+            self._burst = self._loop.call_later(BURST_SECONDS, self._check_burst)
+            self._has_progress = False
 
     def _fill_burst(self, assignment: Assignment) -> None:
         waiting = [each for each in self._assignments.values() if each.queued]
@@ -306,7 +314,8 @@ class UnitScheduler:
         if (model := self.model(unit.assignment)) is None:
             source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
         else:
-            source, self._model_units[unit] = model.source, model
+            source = model.source
+            self._model_units[unit] = model
         if source is None:
             self._fail(unit, "program", "the program's module was evicted: upload it again")
             return
@@ -339,7 +348,8 @@ class UnitScheduler:
         if unit.assignment.units.get(unit.number) is not unit:
             self._fail(unit, "cancelled", "")
             return
-        assignment_id, generation = unit.assignment.record.id, unit.assignment.generation
+        assignment_id = unit.assignment.record.id
+        generation = unit.assignment.generation
 
         def to_finished(outcome: Outcome) -> FinishedUnit:
             record = future.record
@@ -413,7 +423,8 @@ class UnitScheduler:
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
         self._leave_pool(unit)
-        repeat, unit.repeat = unit.repeat, None
+        repeat = unit.repeat
+        unit.repeat = None
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
@@ -430,7 +441,8 @@ class UnitScheduler:
             # The error names a path on this machine, which is not for the requester.
             assignment.fail(unit, FOLDER_MISSING, f"chunk {error.chunk.hex()} is lost: upload it again")
         except InvalidProgram as error:
-            program, message = assignment.record.program, str(error.args[-1])
+            program = assignment.record.program
+            message = str(error.args[-1])
             self._uploads.refuse(program, message)
             assignment.fail(unit, "program", message)
         except Exception as error:

@@ -133,7 +133,8 @@ def sign_receipt(
     signer: ReceiptSigner, record: AssignmentRecord, unit: OrderedUnit, weight: int
 ) -> ReceiptRecord:
     """Sign an assignment's next receipt for a finished unit, and add it to the totals in `record`."""
-    finished, fuel = unit.finished, unit.fuel
+    finished = unit.finished
+    fuel = unit.fuel
     assert finished is not None
     record.spent.add(unit.number)
     receipt = Receipt(

@@ -78,14 +78,16 @@ class UploadStore:
         share_bytes: int | None = None,
         folder_bytes_max: int = FOLDER_BYTES_MAX,
     ) -> None:
-        self._partials, self._programs = folder / "partial", folder / "programs"
+        self._partials = folder / "partial"
+        self._programs = folder / "programs"
         for path in (self._partials, self._programs):
             path.mkdir(parents=True, exist_ok=True)
         self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
         self.outputs = OutputStore(self._store)
         self._folders = FolderStore(self._store, folder_bytes_max)
         self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
-        self._pinned, self._program_bytes_max = pinned, program_bytes_max
+        self._pinned = pinned
+        self._program_bytes_max = program_bytes_max
         self._cache: OrderedDict[bytes, bytes] = OrderedDict()
         self._cached_bytes = 0
         self._blob_sizes: dict[int, dict[bytes, int]] = {}
@@ -255,7 +257,8 @@ class UploadStore:
         return Stored(len(folder.manifest), True, missing_bits(folder.chunks, held.owner.absent))
 
     async def _put_chunk(self, assignment_id: int, request: Put) -> Stored:
-        folders, chunk = self._folders.of(assignment_id), BlobId(Hash32(request.blob))
+        folders = self._folders.of(assignment_id)
+        chunk = BlobId(Hash32(request.blob))
         if chunk in folders.absent:
             partial = self._partial(assignment_id, request)
             data = await asyncio.to_thread(_receive, partial, request)

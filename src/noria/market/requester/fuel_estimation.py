@@ -164,8 +164,11 @@ class FuelProbes:
         found: Callable[[Hashable], None],
         clock: Callable[[], float],
     ) -> None:
-        self._estimates, self._local_runs = estimates, local_runs
-        self._spawn, self._found, self._clock = spawn, found, clock
+        self._estimates = estimates
+        self._local_runs = local_runs
+        self._spawn = spawn
+        self._found = found
+        self._clock = clock
         self._local_since: dict[Hashable, float] = {}
         self._remote: dict[Hashable, tuple[WorkUnit, float]] = {}
         self._seen: set[Hashable] = set()

@@ -124,7 +124,9 @@ class JobRunner:
         self.opened: OpenedJob | None = None
         self.assignments: list[AssignmentState] = []
         plan = config.plan
-        self._chain, self._transport, self._config = chain, transport, config
+        self._chain = chain
+        self._transport = transport
+        self._config = config
         self._clock = clock
         self._writer = JournalWriter(journal, config, chain.requester, clock, warn_machine)
         self._tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
@@ -262,7 +264,8 @@ class JobRunner:
 
     async def _open(self) -> None:
         self.state = "opening"
-        config, plan = self._config, self._config.plan
+        config = self._config
+        plan = self._config.plan
         self._writer.begin()
         with suppress(ChainAccessError):
             self._balance = await self._chain.balance()
@@ -284,7 +287,8 @@ class JobRunner:
         self.state = "assigning"
         assigning: asyncio.Task[None] | None = None
         refused_block: int | None = None
-        number, is_first = 0, True
+        number = 0
+        is_first = True
         while not self._hurry and (self.scheduler.live or not self._closing.is_set()):
             opened = self._still_open()
             try:
@@ -308,11 +312,13 @@ class JobRunner:
                     raise NotFunded(f"the miners could not be drawn: {refusal}")
                 self.problem = "" if refusal is None else f"the miners could not be drawn yet: {refusal}"
                 is_refused = isinstance(refusal, CallReverted | TransactionReverted)
-                assigning, refused_block = None, (refused_block or head.number) if is_refused else None
+                assigning = None
+                refused_block = (refused_block or head.number) if is_refused else None
             self._give_up_draw(job, head.number, refused_block)
             if assigning is None and head.number + 1 >= opened.block + ASSIGN_AFTER_BLOCKS:
                 draw = self._chain.assign(opened.number, is_certain=is_first)
-                assigning, is_first = self._tasks.spawn(draw), False
+                assigning = self._tasks.spawn(draw)
+                is_first = False
             self._writer.write(self.view)
 
     def _give_up_draw(self, job: Job, block: int, refused_block: int | None) -> None:
@@ -342,7 +348,8 @@ class JobRunner:
         if job is not None and job.session_key == self._config.session_key.address:
             return job
         if found := await self._recovery.recover_job(opened):
-            self.opened, self.problem = found, ""
+            self.opened = found
+            self.problem = ""
         else:
             self.problem = f"a reorganisation reverted job {opened.number}: it waits for a block again"
         return None
@@ -519,7 +526,9 @@ class JobRunner:
 
     def view(self) -> JobView:
         """Return a snapshot of the job."""
-        config, plan, counts = self._config, self._config.plan, self.scheduler.counts
+        config = self._config
+        plan = self._config.plan
+        counts = self.scheduler.counts
         return JobView(
             state=self.state,
             requester=checksum_address(self._chain.requester),

@@ -271,7 +271,8 @@ class JobJournal:
         budget: int,
     ) -> int:
         """Record a job that is about to be opened and return its row id."""
-        now, pid = time.time(), os.getpid()
+        now = time.time()
+        pid = os.getpid()
         process = (pid, _start_of(pid), _machine())
         cursor = self._do(
             "insert into jobs (chain, requester, session_key, title, node, state, budget, created, updated,"

@@ -62,14 +62,19 @@ class JournalWriter:
     ) -> None:
         self.is_asked_to_close = False
         """Whether another process has asked to close the job."""
-        self._journal, self._config, self._requester = journal, config, requester
-        self._clock, self._warn = clock, warn
+        self._journal = journal
+        self._config = config
+        self._requester = requester
+        self._clock = clock
+        self._warn = warn
         self._has_warned = False
         self.row: int | None = None
         self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._exceptions: deque[tuple[Receipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._results: deque[NotedResult] = deque(maxlen=RECEIPTS_WAITING_MAX)
-        self._summary, self._kept, self._began_at = JobSummary(), 0, clock()
+        self._summary = JobSummary()
+        self._kept = 0
+        self._began_at = clock()
         self._evidence: list[Evidence] = []
         self._next_write = 0.0
 

@@ -65,16 +65,24 @@ class Rebalancer:
         warn_cover: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self._chain, self._plan, self._budget = chain, plan, budget
-        self._scheduler, self._assignments = scheduler, assignments
-        self._spawn, self._warn, self._clock = spawn, warn, clock
-        self._warn_cover, self._is_beyond_cover = warn_cover, False
+        self._chain = chain
+        self._plan = plan
+        self._budget = budget
+        self._scheduler = scheduler
+        self._assignments = assignments
+        self._spawn = spawn
+        self._warn = warn
+        self._clock = clock
+        self._warn_cover = warn_cover
+        self._is_beyond_cover = False
         self._problem = ""
         self._raise_at = 0.0
         self._extend_at = 0.0
         self._is_extending = self._is_draw_refused = False
-        self._drawn, self._drawn_at = 0, 0.0
-        self._may_grow, self._grow_at = may_grow, 0.0
+        self._drawn = 0
+        self._drawn_at = 0.0
+        self._may_grow = may_grow
+        self._grow_at = 0.0
 
     def tick(self, job: int) -> None:
         """Raise caps and replace miners as needed. Call this periodically with the current job number."""
@@ -90,7 +98,8 @@ class Rebalancer:
 
     def take_problem(self) -> str:
         """Return and clear the latest error message; empty if there was none."""
-        problem, self._problem = self._problem, ""
+        problem = self._problem
+        self._problem = ""
         return problem
 
     def _raise_caps(self, job: int) -> None:
@@ -105,7 +114,8 @@ class Rebalancer:
                 self._budget.begin_raise(assignment.claimant.k, amount)
                 self._spawn(self._raise_cap(job, assignment, amount))
         if self._budget.should_warn():
-            spent, budget = exact_amount(self._budget.spent), exact_amount(self._budget.total)
+            spent = exact_amount(self._budget.spent)
+            budget = exact_amount(self._budget.total)
             self._warn(
                 f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
             )
@@ -167,7 +177,10 @@ class Rebalancer:
 
     def _replace_miners(self, job: int) -> None:
         """Draw a miner if too many have ended, are unreachable, busy or at the cover, or refuse files."""
-        plan, now, scheduler, assignments = self._plan, self._clock(), self._scheduler, self._assignments
+        plan = self._plan
+        now = self._clock()
+        scheduler = self._scheduler
+        assignments = self._assignments
         replaces_refusers = (
             sum(bool(each.folders.problem) for each in assignments) < plan.miners + REFUSERS_MAX
         )

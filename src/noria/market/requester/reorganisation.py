@@ -33,8 +33,11 @@ class ReorganisationRecovery:
         scheduler: Scheduler,
         assignments: list[AssignmentState],
     ) -> None:
-        self._chain, self._config, self._budget = chain, config, budget
-        self._scheduler, self._assignments = scheduler, assignments
+        self._chain = chain
+        self._config = config
+        self._budget = budget
+        self._scheduler = scheduler
+        self._assignments = assignments
         self._head = self._highest_head = 0
         self._generation = 0
 
@@ -76,7 +79,9 @@ class ReorganisationRecovery:
         self._assignments.remove(assignment)
 
     async def _find_job(self, former: OpenedJob) -> OpenedJob | None:
-        chain, session_key, budget = self._chain, self._config.session_key.address, self._config.plan.budget
+        chain = self._chain
+        session_key = self._config.session_key.address
+        budget = self._config.plan.budget
         found = await chain.reopened(former, session_key)
         if found is not None or self._head < self._highest_head:
             return found

@@ -41,7 +41,10 @@ class Reservations:
         probes: FuelProbes,
         clock: Callable[[], float],
     ) -> None:
-        self._table, self._budget, self._estimates, self._probes = table, budget, estimates, probes
+        self._table = table
+        self._budget = budget
+        self._estimates = estimates
+        self._probes = probes
         self._clock = clock
         self._spent_since: float | None = None
         self._unaffordable = 0
@@ -150,7 +153,8 @@ class Reservations:
 
     def funded(self) -> None:
         """Record that the budget has grown."""
-        self._spent_since, self._unaffordable = None, 0
+        self._spent_since = None
+        self._unaffordable = 0
 
     def is_enough(self) -> bool:
         """Return whether the budget covers the estimated price of all in-flight units."""
@@ -241,7 +245,8 @@ class UnreservedFunds:
 
     def affordable_fuel(self, assignments: Sequence[AssignmentLink], limit: int) -> int:
         """Return the most fuel, up to `limit`, that all the assignments can be paid for."""
-        least, most = 0, limit
+        least = 0
+        most = limit
         while least < most:
             middle = (least + most + 1) // 2
             least, most = (middle, most) if self.can_pay(assignments, middle) else (least, middle - 1)

@@ -107,9 +107,13 @@ class Scheduler:
         clock: Callable[[], float] = time.monotonic,
         source: random.Random | None = None,
     ) -> None:
-        self.replicas, self.miners_min = replicas, 2 if audit else replicas
-        self._local_runs, self._clock, self.is_paused = local_runs, clock, is_paused
-        self._court, self._warn_replicas = court, warn_replicas
+        self.replicas = replicas
+        self.miners_min = 2 if audit else replicas
+        self._local_runs = local_runs
+        self._clock = clock
+        self.is_paused = is_paused
+        self._court = court
+        self._warn_replicas = warn_replicas
         self._objections: set[str] = set()
         self._is_sampled = random_sampler(sample, source)
         self._estimates = estimates or FuelEstimates()
@@ -232,7 +236,8 @@ class Scheduler:
             self._short_since = None
         elif self._short_since is None:
             self._short_since = now
-        free, funds = self._undisputed(usable), self._reservations.funds()
+        free = self._undisputed(usable)
+        funds = self._reservations.funds()
         self._replace_missing(usable, free, funds)
         free = free if self._audits is None else self._audits.admitted(free)
         backlog = self._table.backlog
@@ -282,7 +287,8 @@ class Scheduler:
         """
         if state.unit is None or state.unit.folder is None:
             return False
-        folder, holders = state.unit.folder.folder, {replica.k for replica in state.live()}
+        folder = state.unit.folder.folder
+        holders = {replica.k for replica in state.live()}
         others = [each for each in self.assignments.values() if each.k not in holders and not each.is_over]
         if not (objections := {each.objection(folder) for each in others} - {""}):
             return False
@@ -389,7 +395,8 @@ class Scheduler:
             # Miners would run an endless loop far beyond what anybody pays for.
             unit.cap_long_limit(self._reservations.payable_fuel(state.replicas_min))
         unit.limit_to(self._estimates.limit(unit))
-        state.unit_id, state.fuel_limit = unit.unit_id, unit.fuel_limit
+        state.unit_id = unit.unit_id
+        state.fuel_limit = unit.fuel_limit
         # Another thread may have changed the estimate since the miners were chosen.
         if self._replicate_if_uncovered(state, unit, unit.fuel_limit):
             self._table.request_replica(state)
@@ -430,7 +437,8 @@ class Scheduler:
         self._table.backlog.resume_unless(self._probes.must_wait)
         self._reservations.shed_excess()
         self.fill()
-        free, funds = self._undisputed(self._table.usable()), self._reservations.funds()
+        free = self._undisputed(self._table.usable())
+        funds = self._reservations.funds()
         now = self._clock()
         usual = self._stragglers.timeout(others_wait=bool(self.waiting))
         patient = self._stragglers.timeout(others_wait=True)
@@ -457,7 +465,8 @@ class Scheduler:
         """Record a result commitment, and request the reveals once enough have arrived."""
         if replica.commitment is None:
             self.counts.messages += 1
-            replica.commitment, replica.waits_since = commitment, None
+            replica.commitment = commitment
+            replica.waits_since = None
             if not replica.is_dropped:
                 self._stragglers.record(self._clock() - replica.ordered_at)
         elif replica.commitment != commitment:
@@ -483,7 +492,9 @@ class Scheduler:
         """Record a result that has a valid receipt."""
         state = replica.state
         self.counts.messages += 1
-        replica.claim, replica.signed, replica.waits_since = claim, claim.signed, None
+        replica.claim = claim
+        replica.signed = claim.signed
+        replica.waits_since = None
         if replica.commitment is None and not replica.is_dropped:
             self._stragglers.record(self._clock() - replica.ordered_at)
         if not state.ended:
@@ -526,7 +537,8 @@ class Scheduler:
 
     def on_returned(self, replica: Replica) -> None:
         """Order a replica again that could not start, without counting a failure."""
-        state, replica.is_dropped = replica.state, True
+        state = replica.state
+        replica.is_dropped = True
         # A unit with a folder can return often, and must not go to a miner that has failed it each time.
         failed = set() if state.folder is None else state.tried - {replica.k}
         state.tried = failed | {other.k for other in state.live()}
@@ -582,7 +594,8 @@ class Scheduler:
         for state in concerned:
             for replica in state.replicas:
                 if replica.k == k:
-                    replica.is_dropped, replica.claim = True, None
+                    replica.is_dropped = True
+                    replica.claim = None
             # A dispute with the banned miner no longer needs extra votes.
             state.required = min(state.required, state.replicas_min)
             self._table.request_replica(state)

@@ -257,7 +257,8 @@ def closing_lines(view: JobView) -> list[str]:
     if view.job is None and view.state == "opening":
         return [OPENING_MAY_COME]
     miners = sum(assignment.done > 0 for assignment in view.places)
-    spent, budget = short_amount(int(view.spent)), short_amount(int(view.budget))
+    spent = short_amount(int(view.spent))
+    budget = short_amount(int(view.budget))
     line = (
         f"job {view.job}: {view.done:,} units by {miners} miners in {view.seconds:.1f} s, {spent} of {budget}"
     )
@@ -293,7 +294,8 @@ def refund_lines(view: JobView) -> list[str]:
     """Return the line that says when a finished job's unspent budget returns, if it is still locked."""
     if view.state != "closing":
         return []
-    rest, command = _money(str(max(0, int(view.budget) - int(view.spent)))), f"`noria job cancel {view.job}`"
+    rest = _money(str(max(0, int(view.budget) - int(view.spent))))
+    command = f"`noria job cancel {view.job}`"
     if view.refund_seconds is None:
         return [f"the unspent {rest} stays locked until your next job or {command} closes the job"]
     when = rough_duration(view.refund_seconds)

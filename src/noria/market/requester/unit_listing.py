@@ -130,7 +130,8 @@ class UnitListing:
     """The units of the job in row `job` of a journal. All methods may raise `JournalError`."""
 
     def __init__(self, journal: JobJournal, job: int) -> None:
-        self._path, self._job = journal.path, job
+        self._path = journal.path
+        self._job = job
         self._database: sqlite3.Connection | None = None
 
     def close(self) -> None:
@@ -192,7 +193,8 @@ class UnitListing:
 
     def note_results(self, results: Iterable[NotedResult], summary: JobSummary) -> None:
         """Record results, and the summary that includes them."""
-        rows, encoded = [(self._job, *each) for each in results], msgspec.msgpack.encode(summary)
+        rows = [(self._job, *each) for each in results]
+        encoded = msgspec.msgpack.encode(summary)
         with self._opened() as database, transaction(database):
             database.executemany("insert or replace into results values (?, ?, ?, ?, ?, ?, ?, ?)", rows)
             database.execute("insert or replace into summaries values (?, ?)", (self._job, encoded))

@@ -39,7 +39,8 @@ class UnitTable:
     """
 
     def __init__(self, replicas: int, ended: Callable[[UnitState, WorkUnit], None]) -> None:
-        self.replicas, self._ended = replicas, ended
+        self.replicas = replicas
+        self._ended = ended
         self.assignments: dict[int, AssignmentLink] = {}
         self.counts = UnitCounts()
         self.backlog = Backlog()
@@ -80,7 +81,8 @@ class UnitTable:
     def requeue(self, unit: WorkUnit, former: UnitState) -> None:
         """Restart a unit whose state has ended, ahead of all units that have not started."""
         state = self._add(unit, former.wants_local_run, age=former.age, is_next=True)
-        state.is_started, state.first_at = True, former.first_at
+        state.is_started = True
+        state.first_at = former.first_at
 
     def withdraw(self, state: UnitState) -> None:
         """Cancel a unit's replicas and queue it again. Unreleased results cost nothing."""
@@ -127,7 +129,8 @@ class UnitTable:
 
     def end(self, state: UnitState) -> None:
         """Remove a unit and cancel its pending replicas. The caller invokes the unit's callback."""
-        unit, state.unit = state.unit, None
+        unit = state.unit
+        state.unit = None
         state.ended = True
         if unit is not None:
             self._states.pop(unit, None)

@@ -145,7 +145,10 @@ class WorkUnit:
     ) -> WorkUnit:
         """Return a copy with other callbacks. It shares the input, which is not hashed again."""
         unit = copy(self)
-        unit.on_result, unit.on_error, unit.on_start, unit.on_retry = on_result, on_error, on_start, on_retry
+        unit.on_result = on_result
+        unit.on_error = on_error
+        unit.on_start = on_start
+        unit.on_retry = on_retry
         return unit
 
     def limit_to(self, fuel_limit: int) -> None:

@@ -42,9 +42,14 @@ class Watchdog:
         warn_miners: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self._scheduler, self._assignments, self._view = scheduler, assignments, view
-        self._warn_waiting, self._warn_miners, self._clock = warn_waiting, warn_miners, clock
-        self._patience, self._timer = patience, StallTimer(patience, clock)
+        self._scheduler = scheduler
+        self._assignments = assignments
+        self._view = view
+        self._warn_waiting = warn_waiting
+        self._warn_miners = warn_miners
+        self._clock = clock
+        self._patience = patience
+        self._timer = StallTimer(patience, clock)
         self._reported: set[Hashable] = set()
         # A user who has raised the patience wants to wait for the miners.
         self._fails_early = patience <= PATIENCE_SECONDS
@@ -77,10 +82,13 @@ class Watchdog:
 
     def _check_miners(self) -> None:
         self.report_substitution()
-        now, longest, reasons = self._clock(), 0.0, set()
+        now = self._clock()
+        longest = 0.0
+        reasons = set()
         for assignment in self._assignments:
             if assignment.state == "unreachable" and assignment.down_since is not None:
-                seconds, reason = now - assignment.down_since, plain_text(assignment.reason, 500)
+                seconds = now - assignment.down_since
+                reason = plain_text(assignment.reason, 500)
                 longest = max(longest, seconds)
                 reasons.add(reason)
                 if seconds >= REPORT_SECONDS:
@@ -99,7 +107,8 @@ class Watchdog:
 
     def _check_enclaves(self) -> None:
         """Fail the units of a confidential job that has lost all its miners. It never hires others."""
-        assignments, scheduler = self._assignments, self._scheduler
+        assignments = self._assignments
+        scheduler = self._scheduler
         if not assignments or not scheduler.live or scheduler.is_running_locally:
             return
         if all(each.is_over and each.terms.custody is not None for each in assignments):
@@ -108,7 +117,8 @@ class Watchdog:
 
     def _check_program(self) -> None:
         """Report miners that lack a pinned program, and fail the units if no other miner is left."""
-        assignments, scheduler = self._assignments, self._scheduler
+        assignments = self._assignments
+        scheduler = self._scheduler
         lacking = [each for each in assignments if each.terms.module is None and each.lacks_program]
         if not lacking or not scheduler.live or scheduler.is_running_locally:
             return
@@ -122,7 +132,8 @@ class Watchdog:
             self._report(miner, f"miner {miner} gets no calls: it {problem}")
 
     def _check_progress(self, signs: Hashable) -> None:
-        scheduler, counts = self._scheduler, self._scheduler.counts
+        scheduler = self._scheduler
+        counts = self._scheduler.counts
         is_moving = (
             not scheduler.live
             or scheduler.is_running_locally

@@ -84,7 +84,9 @@ class NativeAssignment(DirectedAssignment):
         on_change: Callable[[NativeUnit | None], None],
     ) -> None:
         super().__init__(claimant, terms, budget, writer, partial(on_change, None))
-        self.machine, self.kept, self._spool_folder = machine, set(machine.kept), spool_folder
+        self.machine = machine
+        self.kept = set(machine.kept)
+        self._spool_folder = spool_folder
         self._on_unit = on_change
         self.attempts: dict[int, Attempt] = {}
         self.has_files = asyncio.Event()
@@ -98,7 +100,9 @@ class NativeAssignment(DirectedAssignment):
         self._fresh_polls: deque[Collect] = deque(maxlen=16)
         """The polls since the last cancellation. An older answer may ask the price of a cancelled call."""
         self._running = self._queued = self._held = self._needed = 0
-        self._retry_at, self.left_at, self.lacks_room = 0.0, -math.inf, False
+        self._retry_at = 0.0
+        self.left_at = -math.inf
+        self.lacks_room = False
 
     # ------------------------------------------------------------ queries
 
@@ -279,7 +283,8 @@ class NativeAssignment(DirectedAssignment):
             super().on_refused(name, message)
 
     def _on_back(self, known: Container[int]) -> None:
-        self.uploaded, self.folder = set(), None
+        self.uploaded = set()
+        self.folder = None
         self._to_acknowledge = {number for number in self._to_acknowledge if number in known}
         for number, attempt in list(self.attempts.items()):
             attempt.away_seconds = 0.0
@@ -320,7 +325,8 @@ class NativeAssignment(DirectedAssignment):
 
     def on_accepted(self, attempt: Attempt) -> None:
         """Record that the miner has taken an order."""
-        attempt.is_accepted, self.lacks_room = True, False
+        attempt.is_accepted = True
+        self.lacks_room = False
         if attempt.is_cancelled:
             self.has_news.set()
 
@@ -330,9 +336,11 @@ class NativeAssignment(DirectedAssignment):
         if attempt.is_cancelled:
             self.attempts.pop(attempt.number, None)
         elif reason in (NO_ROOM, "busy", "full", "unpaid"):
-            self._retry_at, self.lacks_room = self._clock() + RETRY_SECONDS, True
+            self._retry_at = self._clock() + RETRY_SECONDS
+            self.lacks_room = True
         elif reason in (FOLDER_MISSING, "blob-missing"):
-            self.uploaded, self.folder = set(), None
+            self.uploaded = set()
+            self.folder = None
             self._order_again(attempt, "loses the call's input")
         else:
             self.give_up(attempt, _failure(reason, message))
@@ -380,7 +388,9 @@ class NativeAssignment(DirectedAssignment):
         """Apply the answer to a poll, and return the results whose output must be downloaded."""
         if self.ended.is_set():
             return []
-        self._running, self._queued, self._held = answer.running, answer.queued, answer.held
+        self._running = answer.running
+        self._queued = answer.queued
+        self._held = answer.held
         self._note = plain_text(answer.note)
         downloads = [result for result in answer.results if self._on_result(result)]
         self._on_answer(poll, answer)
@@ -435,7 +445,8 @@ class NativeAssignment(DirectedAssignment):
         """Check a result against its order, count its price, and note the chunks of its files."""
         if (attempt := self.attempts.get(result.number)) is None or self.ended.is_set():
             return
-        unit, work = attempt.unit, attempt.unit.work
+        unit = attempt.unit
+        work = attempt.unit.work
         signed = check_result(
             result,
             output,

@@ -161,7 +161,8 @@ class NativeExecutor(futures.Executor):
             public=False,
             title=title,
         )
-        console, folder = console_for(progress), self._files.output
+        console = console_for(progress)
+        folder = self._files.output
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
         spools = None if folder is None else PrivateFolder()
         job = NativeJobThread(
@@ -242,7 +243,9 @@ class NativeExecutor(futures.Executor):
         self._shared = SharedParts(BUFFERS_MAX - 1)
 
     def _open(self, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int) -> None:
-        self._job, self._lifetime, self._calls = job, lifetime, lifetime.calls
+        self._job = job
+        self._lifetime = lifetime
+        self._calls = lifetime.calls
         self._workers = workers
         finish_at_exit(lifetime)
         shuffle_in_tasks()
@@ -261,10 +264,12 @@ class NativeExecutor(futures.Executor):
         return self._submit(fn, *self._files.submitted(fn, args, kwargs, is_kept=False))
 
     def _submit(self, fn: Callable[..., T], arguments: Arguments, files: UnitFiles) -> NativeFuture[T]:
-        name, kind = name_of(fn), kind_of(fn)
+        name = name_of(fn)
+        kind = kind_of(fn)
 
         def start(function: Any, arguments: Arguments) -> NativeFuture[T]:
-            label, call = call_label(name, *arguments), function.call(*arguments)
+            label = call_label(name, *arguments)
+            call = function.call(*arguments)
             refuse_disk_shuffle(fn, call.pieces[-1])
             return self._track(self._start(name, call, files, kind, label, may_split=files.calls > 1))
 
@@ -319,9 +324,13 @@ class NativeExecutor(futures.Executor):
         self._lifetime.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
-        items, is_lazy = zip(*iterables, strict=False), buffersize is not None
+        items = zip(*iterables, strict=False)
+        is_lazy = buffersize is not None
         everything = [] if is_lazy else list(items)
-        name, kind, streams, counter = name_of(fn), kind_of(fn), self._streams, self._calls.counter
+        name = name_of(fn)
+        kind = kind_of(fn)
+        streams = self._streams
+        counter = self._calls.counter
         target = partial(call_seeded, fn) if streams.is_seeded else fn
         function = self._prepare(target if chunksize else partial(call_apart, call_some, target))
         function.expect(everything)
@@ -331,7 +340,8 @@ class NativeExecutor(futures.Executor):
 
         def start_unit(group: Group, *, is_next: bool = False) -> AnyNetworkFuture:
             first, calls = group
-            unit, label = files.unit(first, calls), chunk_label(name, calls, first)
+            unit = files.unit(first, calls)
+            label = chunk_label(name, calls, first)
             if key:
                 calls = [(streams.key(key, index), *call) for index, call in enumerate(calls, first)]
             call = function.chunk(calls, chunksize) if chunksize else function.call((calls, CHUNK_NS))
@@ -342,9 +352,11 @@ class NativeExecutor(futures.Executor):
             return self._track(future, 0)
 
         if chunksize:
-            groups, window = files.groups(lambda: chunksize), buffersize or WINDOW
+            groups = files.groups(lambda: chunksize)
+            window = buffersize or WINDOW
             return self._calls.fixed_map(start_unit, groups, chunksize, window, timeout, is_lazy=is_lazy)
-        sizer, workers = ChunkSizer(2 * CHUNK_NS), self._workers
+        sizer = ChunkSizer(2 * CHUNK_NS)
+        workers = self._workers
 
         def note(calls: int, unit: AnyNetworkFuture) -> None:
             with suppress(futures.InvalidStateError):
@@ -457,7 +469,8 @@ class NativeExecutor(futures.Executor):
             label=label,
             folder=files.source if files.source and files.source.folder.entries else None,
         )
-        future.canceller, future.unit = self._job.stop_unit, unit
+        future.canceller = self._job.stop_unit
+        future.unit = unit
         self._job.add(unit, future, is_bounded=is_bounded)
         return future
 

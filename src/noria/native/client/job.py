@@ -91,9 +91,15 @@ class NativeJob(DirectedJob[NativeAssignment]):
         is_paused: Callable[[], bool] = bool,
     ) -> None:
         super().__init__(chain, transport, config, journal=journal, warn=warn_machine)
-        self._machines, self._spool_folder, self._is_paused = machines, spool_folder, is_paused
-        self._warn_machine, self._warn_waiting, self._warned = warn_machine, warn_waiting, set[object]()
-        self._warn_budget, self._queue_seconds, self._queued_seconds = warn_budget, queue_seconds, 0.0
+        self._machines = machines
+        self._spool_folder = spool_folder
+        self._is_paused = is_paused
+        self._warn_machine = warn_machine
+        self._warn_waiting = warn_waiting
+        self._warned = set[object]()
+        self._warn_budget = warn_budget
+        self._queue_seconds = queue_seconds
+        self._queued_seconds = 0.0
         self._loop = asyncio.get_running_loop()
         self._close_seconds += chain.confirmation_wait_seconds
         self._units: dict[WorkUnit, NativeUnit] = {}
@@ -102,11 +108,15 @@ class NativeJob(DirectedJob[NativeAssignment]):
         self._urgent: dict[NativeUnit, None] = {}
         """The units that go before them: those that have lost a miner, and those that a miner has kept."""
         self._connections: list[Connection] = []
-        self._counts, self._lacks_money = UnitCounts(), False
+        self._counts = UnitCounts()
+        self._lacks_money = False
         self._kept = {unit for machine in machines.values() for unit in machine.kept}
-        self._ticked_at, self._stalled_seconds, self._offline_seconds = self._clock(), 0.0, 0.0
+        self._ticked_at = self._clock()
+        self._stalled_seconds = 0.0
+        self._offline_seconds = 0.0
         self._progress: object = None
-        self._seen_head, self._over = 0, asyncio.Event()
+        self._seen_head = 0
+        self._over = asyncio.Event()
 
     @property
     def state(self) -> str:
@@ -277,7 +287,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
                     self._on_change(attempt.unit)
         if not self._is_paused():
             self._move()
-            self._lacks_money, promised = False, set[NativeAssignment]()
+            self._lacks_money = False
+            promised = set[NativeAssignment]()
             ready = [each for each in self._assignments.values() if each.state == "ready"]
             for unit in [*self._urgent, *islice(self._waiting, LOOKAHEAD_UNITS)]:
                 self._place(unit, promised)
@@ -353,7 +364,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
         self, unit: NativeUnit, miners: list[NativeAssignment], count: int
     ) -> list[NativeAssignment]:
         """Return the first `count` miners whose caps cover the unit's limit, or can be raised to do so."""
-        spare, found = self._spare, list[NativeAssignment]()
+        spare = self._spare
+        found = list[NativeAssignment]()
         for each in miners:
             missing = max(0, unit.work.fuel_limit * each.budget.price - max(0, each.slack))
             if len(found) < count and missing <= spare:
@@ -384,7 +396,9 @@ class NativeJob(DirectedJob[NativeAssignment]):
 
     def _fund(self, assignment: NativeAssignment) -> None:
         """Raise a cap that is too low, or soon will be. Most of the free money stays free for others."""
-        budget, slack, reserved = assignment.budget, assignment.slack, assignment.reserved
+        budget = assignment.budget
+        slack = assignment.slack
+        reserved = assignment.reserved
         if budget.raising or 4 * slack >= reserved or not reserved or self._clock() < self._raise_at:
             return
         ahead = min(max(reserved, budget.received), self._spare // (2 * len(self._assignments) - 1))
@@ -396,7 +410,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
     # ------------------------------------------------------------ time
 
     def _on_tick(self) -> None:
-        seconds, self._ticked_at = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at), self._clock()
+        seconds = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at)
+        self._ticked_at = self._clock()
         assignments = self._assignments.values()
         is_online = any(each.is_answering for each in assignments)
         for assignment in assignments:
@@ -405,7 +420,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
         if (problem := self._disk_problem) and problem != PAUSED:
             self._warn_once(self._warn_machine, problem)
         if self.spent * WARN_DENOMINATOR >= self._total * WARN_NUMERATOR:
-            spent, budget = exact_amount(self.spent), exact_amount(self._total)
+            spent = exact_amount(self.spent)
+            budget = exact_amount(self._total)
             advice = "call executor.top_up(…) if more work remains"
             self._warn_once(self._warn_budget, f"spent {spent} of the budget of {budget}: {advice}")
         progress = self._counts.done, self._counts.failed, sum(each.pieces for each in self._connections)
@@ -457,7 +473,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
 
     def view(self) -> JobView:
         """Return a snapshot of the job."""
-        view, counts = super().view(), self._counts
+        view = super().view()
+        counts = self._counts
         return msgspec.structs.replace(
             view,
             is_native=True,

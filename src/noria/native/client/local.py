@@ -29,7 +29,8 @@ from noria.work.runtimes.memory import total_memory_bytes
 
 def calls_at_once(limits: Call) -> int:
     """Return how many calls fit in this machine, or raise `InvalidOption` if none does."""
-    cores, memory = len(os.sched_getaffinity(0)), total_memory_bytes()
+    cores = len(os.sched_getaffinity(0))
+    memory = total_memory_bytes()
     if limits.cores > cores:
         raise InvalidOption("cores_per_call", f"must be at most {cores} on this machine, not {limits.cores}")
     if limits.memory_bytes > memory:
@@ -69,12 +70,14 @@ class LocalJob:
         except BaseException:
             self._folder.remove()
             raise
-        self._pid, self._start = os.getpid(), time.monotonic()
+        self._pid = os.getpid()
+        self._start = time.monotonic()
         self._end: float | None = None
         self._pool = started_executor(workers)
         # Reentrant, because a finaliser may stop a unit while its thread holds the lock.
         self._changed = threading.Condition(threading.RLock())
-        self._delivering, self._ending = threading.Lock(), threading.Lock()
+        self._delivering = threading.Lock()
+        self._ending = threading.Lock()
         self._own = threading.local()
         self._live: dict[WorkUnit, _Live] = {}
         self._is_closed = False

@@ -40,7 +40,8 @@ def decode_output(
     `code` went with the call by value, and the modules `sourced` as source. `trusts` loads each pickle.
     Otherwise its methods run with the call's `setup`.
     """
-    sent, opened = SentCode(0, dict(enumerate(code)), ({},)), list[tuple[NativeRemote, Pickle]]()
+    sent = SentCode(0, dict(enumerate(code)), ({},))
+    opened = list[tuple[NativeRemote, Pickle]]()
 
     def receive(name: object, data: object, position: object, numbers: object) -> object:
         if type(name) is not str or type(data) is not bytes:

@@ -68,7 +68,8 @@ class NativeSearch:
     """Asks miners for their offers to the account of `key`."""
 
     def __init__(self, access: ChainAccess, transport: WorkTransport, key: PrivateKey) -> None:
-        self._access, self._transport = access, transport
+        self._access = access
+        self._transport = transport
         self._signature = key.sign(native_digest(access.genesis_root, transport.peer_id))
 
     async def ask(

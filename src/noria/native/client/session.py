@@ -35,7 +35,9 @@ class NativeSession:
         connection: Connection,
         fail: Callable[[NativeUnit, Exception], None],
     ) -> None:
-        self._assignment, self._connection, self._fail = assignment, connection, fail
+        self._assignment = assignment
+        self._connection = connection
+        self._fail = fail
         self._claimant = assignment.claimant
         self._up, self._down = (ChunkTransfer(connection, self._claimant) for _ in range(2))
 
@@ -70,7 +72,9 @@ class NativeSession:
                 assignment.sent_bytes = assignment.upload_bytes = 0
 
     async def _order(self, attempt: Attempt) -> None:
-        assignment, work, number = self._assignment, attempt.unit.work, attempt.number
+        assignment = self._assignment
+        work = attempt.unit.work
+        number = attempt.number
         unit = Unit(number, work.fuel_limit, [part.message() for part in work.parts], folder=work.folder_id)
         order = Order(self._claimant.job, self._claimant.k, [unit], assignment.next_voucher())
         attempt.is_sent = True
@@ -83,7 +87,8 @@ class NativeSession:
             assignment.on_accepted(attempt)
 
     async def _upload(self, attempt: Attempt) -> None:
-        assignment, work = self._assignment, attempt.unit.work
+        assignment = self._assignment
+        work = attempt.unit.work
         for part in work.parts:
             if part.blob is not None and part.blob not in assignment.uploaded:
                 await put_blob(self._connection, self._claimant, part.blob, part.data, CHUNK_SECONDS)

@@ -31,7 +31,8 @@ from noria.primitives.types import Address, Wei
 
 def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call: Call) -> JobConfig:
     """Direct a job to these miners, with caps that suit its first call; raise `BudgetSpent` if none can."""
-    plan, count = config.plan, len(offers)
+    plan = config.plan
+    count = len(offers)
     limits = sorted(call.fuel_limit * offer.price for offer in offers.values())
     if (needed := sum(limits[: plan.replicas])) > plan.budget:
         raise BudgetSpent(
@@ -70,14 +71,16 @@ class NativeJobThread(JobThread):
         spool_folder: Path | None = None,
         queue_seconds: float | None = None,
     ) -> None:
-        self._spool_folder, self._queue_seconds = spool_folder, queue_seconds or QUEUE_SECONDS
+        self._spool_folder = spool_folder
+        self._queue_seconds = queue_seconds or QUEUE_SECONDS
         super().__init__(settings, is_paused)
 
     def _find_program(self) -> JobProgram:
         return JobProgram(PROGRAM, False, None)
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
-        settings, access = self.settings, self._connected.access
+        settings = self.settings
+        access = self._connected.access
         config = await job_config(self._connected, self.program, settings)
         miners = settings.named or await self._members()
         if not self._early:

@@ -78,7 +78,8 @@ class Exchange:
         order = json.dumps(fields).encode()
         self._jail.send(worker.FRAME.pack(worker.ORDER, len(order)) + order)
         self._receive(worker.STARTED)
-        self._since, self.is_running = time.monotonic(), True
+        self._since = time.monotonic()
+        self.is_running = True
         self._jail.send(payload)
         stdout = bytearray()
         while (frame := self._receive(worker.STDOUT, worker.LOG, worker.ENDED))[0] != worker.ENDED:
@@ -89,7 +90,8 @@ class Exchange:
             else:
                 stdout += frame[1]
         self.check_time()
-        self._since, self.is_running = time.monotonic(), False
+        self._since = time.monotonic()
+        self.is_running = False
         if frame[1] == worker.SUCCEEDED.encode():
             with spool.open("wb") as file:
                 return Status.OK, pack_output(stdout, self._receive_files(file))
@@ -116,8 +118,10 @@ class Exchange:
         written: dict[BlobId, None] = {}
         total = names = 0
         while (frame := self._receive(worker.FILE, worker.DONE))[0] == worker.FILE:
-            size, path = int.from_bytes(frame[1][:8], "little"), frame[1][8:]
-            total, names = total + size, names + len(path)
+            size = int.from_bytes(frame[1][:8], "little")
+            path = frame[1][8:]
+            total = total + size
+            names = names + len(path)
             if total > FOLDER_BYTES_MAX or len(entries) == FILES_MAX or names > MANIFEST_BYTES_MAX:
                 limit = f"{FOLDER_BYTES_MAX >> 30} GiB or {FILES_MAX:,} files"
                 raise LimitReached(Status.OUTPUT_LIMIT, f"its new files exceeded {limit}")

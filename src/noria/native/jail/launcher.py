@@ -5,7 +5,10 @@ import os
 import sys
 
 NOBODY = 65534
-_NEW_MOUNT_NAMESPACE, _BIND, _RECURSIVE, _PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
+_NEW_MOUNT_NAMESPACE = 0x20000
+_BIND = 0x1000
+_RECURSIVE = 0x4000
+_PRIVATE = 0x40000
 
 
 def expose(command: list[str]) -> None:
@@ -26,7 +29,8 @@ def expose(command: list[str]) -> None:
     sources = {at: os.open(command[at], os.O_PATH) for at in places}
     mount("tmpfs", "/tmp", b"tmpfs", 0)
     for at, descriptor in sources.items():
-        source, command[at] = f"/proc/self/fd/{descriptor}", f"/tmp/{at}"
+        source = f"/proc/self/fd/{descriptor}"
+        command[at] = f"/tmp/{at}"
         (os.mkdir if os.path.isdir(source) else os.mknod)(command[at])
         mount(source, command[at], None, _BIND | _RECURSIVE)
 

@@ -215,7 +215,8 @@ class Jail:
         self._socket, inner = socket.socketpair()
         self._stack.enter_context(self._socket)
         # The kernel's limits lie above the call's, so that the watch usually comes first and names the cause.
-        tasks, memory = THREADS_MAX + 32, call.memory_bytes + call.memory_bytes // 8 + (64 << 20)
+        tasks = THREADS_MAX + 32
+        memory = call.memory_bytes + call.memory_bytes // 8 + (64 << 20)
         limits = f"MemoryMax={memory}", "MemorySwapMax=0", f"TasksMax={tasks}", f"CPUQuota={call.cores}00%"
         with (
             inner,

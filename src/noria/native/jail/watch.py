@@ -97,7 +97,8 @@ class Watch:
                 raise out_of_memory(self._memory_bytes)
 
     def _check_disk(self, now: float, deleted_bytes: int, spooled_bytes: int) -> None:
-        storage, free = self._storage, self._storage.free_bytes()
+        storage = self._storage
+        free = self._storage.free_bytes()
         if is_counting := now >= self._disk_due or free < self._safe_free_bytes:
             began = time.thread_time()
             self._scratch_bytes = disk_bytes([self._jail.folder / name for name in SCRATCH])

@@ -52,7 +52,10 @@ class Host:
         kept: KeptResults,
         members: frozenset[Address] | Callable[[Address], Awaitable[bool]],
     ) -> None:
-        self._machine, self._settings, self._kept, self._members = machine, settings, kept, members
+        self._machine = machine
+        self._settings = settings
+        self._kept = kept
+        self._members = members
         self.uploads = uploads
         self.on_change: Callable[[], None] = lambda: None
         self._runs = Runs(machine, settings, uploads, kept, lambda: self.on_change())
@@ -136,7 +139,8 @@ class Host:
             key for key, kept in self._kept.results.items() if kept.is_resumable and not kept.is_acknowledged
         ]
         units = [unit for requester, unit in keys if requester == account][:UNIT_NUMBERS_MAX]
-        settings, pythons = self._settings, self._machine.pythons[:64]
+        settings = self._settings
+        pythons = self._machine.pythons[:64]
         storage_bytes = min(settings.storage_bytes, self.uploads.share_bytes)
         return NativeOffer(settings.cores, settings.memory_bytes, storage_bytes, pythons, has_command, units)
 

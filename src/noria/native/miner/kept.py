@@ -81,7 +81,10 @@ class KeptResults:
     def __init__(
         self, folder: Path, journal: MinerJournal, bytes_max: int, clock: Callable[[], float]
     ) -> None:
-        self._folder, self._journal, self._bytes_max, self._clock = folder, journal, bytes_max, clock
+        self._folder = folder
+        self._journal = journal
+        self._bytes_max = bytes_max
+        self._clock = clock
         self._tasks = BackgroundTasks("kept results")
         self.results: dict[Key, KeptResult] = {}
         self.size = 0

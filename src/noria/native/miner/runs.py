@@ -160,8 +160,11 @@ class Runs:
         kept: KeptResults,
         on_change: Callable[[], None],
     ) -> None:
-        self._machine, self._settings, self._uploads = machine, settings, uploads
-        self.kept, self._on_change = kept, on_change
+        self._machine = machine
+        self._settings = settings
+        self._uploads = uploads
+        self.kept = kept
+        self._on_change = on_change
         self.running: dict[Key, Running] = {}
         self._reserved: set[Running] = set()
         self._tasks = BackgroundTasks("native calls")
@@ -177,7 +180,8 @@ class Runs:
 
     def load(self, *more: Call) -> int:
         """Return the reserved cores, or the number of cores whose share of the memory is reserved if more."""
-        calls, settings = [*(running.call for running in self._reserved), *more], self._settings
+        calls = [*(running.call for running in self._reserved), *more]
+        settings = self._settings
         memory_bytes = sum(call.memory_bytes for call in calls)
         return max(
             sum(call.cores for call in calls), -(-memory_bytes * settings.cores // settings.memory_bytes)
@@ -185,9 +189,11 @@ class Runs:
 
     def start(self, order: CallOrder, unit: OrderedUnit) -> None:
         """Serve an order from a kept result, a running call or a new one."""
-        key, record = order.key, unit.assignment.record
+        key = order.key
+        record = unit.assignment.record
         if (kept := self.kept.results.get(key)) is not None:
-            kept.assignment, kept.ended_seconds = record.id, 0
+            kept.assignment = record.id
+            kept.ended_seconds = 0
             self.kept.save(key)
             self._tasks.spawn(self._answer_again(order, kept))
             return
@@ -231,7 +237,8 @@ class Runs:
             order.fail(error)
 
     async def _run(self, key: Key, running: Running, unit: OrderedUnit) -> None:
-        spool, is_kept = self.kept.new_file(), False
+        spool = self.kept.new_file()
+        is_kept = False
         try:
             is_kept = await self._run_and_keep(key, running, unit, spool)
         except Exception as error:
@@ -248,7 +255,8 @@ class Runs:
 
     async def _run_and_keep(self, key: Key, running: Running, unit: OrderedUnit, spool: Path) -> bool:
         """Return whether the call has an outcome, which a stopped one has not."""
-        call, record = running.call, unit.assignment.record
+        call = running.call
+        record = unit.assignment.record
         pieces = await load_parts(self._uploads, unit.parts[1:])
         payload = memoryview(await asyncio.to_thread(b"".join, pieces))
         if running.is_stopped:

@@ -38,7 +38,8 @@ def settle_rules(data_dir: Path, wanted: DevRules) -> DevRules:
             f"{path} cannot be used ({error}): fix it or choose another folder"
         ) from None
     for name in DevRules.__struct_fields__:
-        value, found = getattr(wanted, name), getattr(stored, name)
+        value = getattr(wanted, name)
+        found = getattr(stored, name)
         if value not in (getattr(DevRules(), name), found):
             raise ChainMismatch(
                 f"{data_dir} holds a chain that was created with another {name.replace('_', ' ')}: "

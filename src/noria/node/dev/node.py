@@ -273,20 +273,25 @@ class DevNode:
 
     async def stop(self) -> None:
         """Finish pending writes, close the store and remove the folder if it is temporary."""
-        stand_in, self.stand_in = self.stand_in, None
+        stand_in = self.stand_in
+        self.stand_in = None
         if stand_in is not None:
             await stand_in.stop()
-        chain, self._chain = self._chain, None
-        fork, self.fork = self.fork, None
+        chain = self._chain
+        self._chain = None
+        fork = self.fork
+        self.fork = None
         if fork is not None:
             fork.close()
         if chain is not None:
             await chain.stop()
             _log.info("node_stopped", head=chain.head.number)
-        engine, self._engine = self._engine, None
+        engine = self._engine
+        self._engine = None
         if engine is not None:
             await asyncio.to_thread(engine.close)
-        temporary, self._temporary = self._temporary, None
+        temporary = self._temporary
+        self._temporary = None
         if temporary is not None:
             await asyncio.to_thread(shutil.rmtree, temporary, ignore_errors=True)
         self._data_dir = None
@@ -328,7 +333,8 @@ class DevNode:
                     self.stand_in.chosen.clear()
                     await self.stand_in.prepare()
                 return
-            store, fork = Path(tempfile.mkdtemp(prefix="store-", dir=self._temporary)), None
+            store = Path(tempfile.mkdtemp(prefix="store-", dir=self._temporary))
+            fork = None
             try:
                 fork = None if url is None else await self._connect(url, number)
                 spec = self._new_specification(fork)
@@ -425,7 +431,8 @@ class DevNode:
         config = self.config
         spec = dev_spec([], int(time.time()) if config.timestamp is None else config.timestamp)
         funds = GenesisAccount(balance=DEV_BALANCE if config.balance is None else Wei(config.balance))
-        chain_id, gas_limit = config.chain_id, config.gas_limit
+        chain_id = config.chain_id
+        gas_limit = config.gas_limit
         if fork is not None:
             spec = dataclasses.replace(spec, timestamp=fork.block.timestamp)
             chain_id = chain_id or fork.block.chain_id

@@ -59,9 +59,11 @@ class StandIn:
     """Answers the requests that are open at the head, so it follows reverts and restarts by itself."""
 
     def __init__(self, chain: DevChain, config: StandInConfig) -> None:
-        self._chain, self._config = chain, config
+        self._chain = chain
+        self._config = config
         self._access = _InlineAccess(chain)
-        self._fetcher, self._sandbox = Fetcher(config.fetching), FunctionSandbox(programs=config.programs)
+        self._fetcher = Fetcher(config.fetching)
+        self._sandbox = FunctionSandbox(programs=config.programs)
         self._lock = asyncio.Lock()
         self.chosen: dict[tuple[Hash32, bytes | None], Result] = {}
         self._results: dict[Request, tuple[Result, set[bytes]]] = {}
@@ -79,7 +81,8 @@ class StandIn:
 
     async def prepare(self) -> None:
         """Give a new or replaced state its panel and the sources, or raise `InvalidConfiguration`."""
-        chain, access = self._chain, self._access
+        chain = self._chain
+        access = self._access
         async with self._lock:
             if not await views.has_oracle(access):
                 raise InvalidConfiguration(
@@ -153,7 +156,8 @@ class StandIn:
                     return
 
     async def _round(self) -> list[bytes]:
-        chain, access = self._chain, self._access
+        chain = self._chain
+        access = self._access
         for feed in await views.read_served_feeds(access):
             if feed.address not in self._feeds:
                 self._feeds.add(feed.address)
@@ -204,7 +208,8 @@ class StandIn:
 
     async def _reach(self, time: int) -> int:
         """Move the next block to at least this time if that does no harm, and return its time."""
-        clock, parent = self._chain.clock, self._chain.head.timestamp
+        clock = self._chain.clock
+        parent = self._chain.head.timestamp
         # After a jump, an operator must replace its blocks. Their requests would get new ids, and fail again.
         if clock.next_timestamp(parent) < time and not await self._has_operator():
             clock.continue_from(max(time, clock.now()))

@@ -15,8 +15,10 @@ from noria.work.ids import ProgramId, program_id
 from noria.work.workers import ProgramSource
 
 MAGIC: Final = b"NRND\x01\0\0\0"
-WIDTH, HEIGHT = 320, 180
-TILE_WIDTH, TILE_HEIGHT = 16, 9
+WIDTH = 320
+HEIGHT = 180
+TILE_WIDTH = 16
+TILE_HEIGHT = 9
 SAMPLES: Final = 16
 BOUNCES: Final = 8
 SHAPE_BYTES: Final = 96

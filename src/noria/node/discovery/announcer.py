@@ -60,15 +60,24 @@ class Announcer:
         deliver: Callable[[bytes], Awaitable[None]],
         relays: Callable[[], tuple[Relay, ...]] = tuple,
     ) -> None:
-        self._transport, self._topics, self._exchange = transport, topics, exchange
-        self._miner, self._seed, self._relays = miner, seed, relays
-        self._content, self._has_nodes, self._deliver = content, has_nodes, deliver
+        self._transport = transport
+        self._topics = topics
+        self._exchange = exchange
+        self._miner = miner
+        self._seed = seed
+        self._relays = relays
+        self._content = content
+        self._has_nodes = has_nodes
+        self._deliver = deliver
 
     async def run(self) -> None:
         """Keep the card current until cancelled."""
-        loop, table = asyncio.get_running_loop(), self._exchange.table
+        loop = asyncio.get_running_loop()
+        table = self._exchange.table
         last: ContactCard | None = None
-        due, lookup_due, sent = 0.0, 0.0, 0
+        due = 0.0
+        lookup_due = 0.0
+        sent = 0
         had_nodes = has_moved = False
         while True:
             has_nodes = self._has_nodes()
@@ -82,11 +91,13 @@ class Announcer:
                 or table.get(self._miner) != last
                 or (has_nodes and not had_nodes)
             ):
-                due, sent = 0.0, 0
+                due = 0.0
+                sent = 0
                 has_moved |= not set(last.addresses) <= set(addresses)
             had_nodes = has_nodes
             if loop.time() >= due and (card := await self._publish(addresses, rpc_port)):
-                last, due = card, loop.time() + GAPS_SECONDS[min(sent, len(GAPS_SECONDS) - 1)]
+                last = card
+                due = loop.time() + GAPS_SECONDS[min(sent, len(GAPS_SECONDS) - 1)]
                 sent += 1
                 if has_moved:
                     await self._deliver(encode_card(card))
@@ -95,7 +106,8 @@ class Announcer:
 
     async def _publish(self, addresses: tuple[SocketAddress, ...], rpc_port: int) -> ContactCard | None:
         """Sign and publish a card. Return `None` if the registry does not name this node."""
-        table, peer = self._exchange.table, self._transport.peer_id
+        table = self._exchange.table
+        peer = self._transport.peer_id
         if (await table.registered_peer(self._miner) or await table.unbonded_peer(self._miner)) != peer:
             return None
         held = table.get(self._miner)

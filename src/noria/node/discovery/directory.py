@@ -21,7 +21,8 @@ class MinerDirectory:
     """
 
     def __init__(self, transport: Transport, exchange: CardExchange) -> None:
-        self._transport, self._exchange = transport, exchange
+        self._transport = transport
+        self._exchange = exchange
 
     async def addresses(self, miner: Address, peer: str, *, asks_peers: bool) -> list[str]:
         """Return the multiaddresses on the card of a miner whose registration names `peer`."""

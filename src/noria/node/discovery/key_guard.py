@@ -90,11 +90,16 @@ class KeyGuard:
         reachability: Reachability,
         entries: Callable[[], Sequence[str]],
     ) -> None:
-        self._transport, self._genesis_root, self._key = transport, genesis_root, key
-        self._reachability, self._entries = reachability, entries
+        self._transport = transport
+        self._genesis_root = genesis_root
+        self._key = key
+        self._reachability = reachability
+        self._entries = entries
         self._topics = chain_topics(genesis_root)
-        self._run, self._started = secrets.token_bytes(NONCE_BYTES), time.time_ns() // 1_000_000
-        self._per_peer, self._in_total = RateLimit(PER_PEER), RateLimit(IN_TOTAL)
+        self._run = secrets.token_bytes(NONCE_BYTES)
+        self._started = time.time_ns() // 1_000_000
+        self._per_peer = RateLimit(PER_PEER)
+        self._in_total = RateLimit(IN_TOTAL)
         self._problem: KeyInUse | None = None
         self.is_signing = False
 
@@ -136,7 +141,8 @@ class KeyGuard:
     async def watch(self, nodes: Callable[[], Sequence[PeerInfo]]) -> KeyInUse:
         """Search periodically and whenever an isolated node finds peers. Return the first conflict."""
         loop = asyncio.get_running_loop()
-        due, was_alone = loop.time() + RECHECK_SECONDS, True
+        due = loop.time() + RECHECK_SECONDS
+        was_alone = True
         while True:
             await next_tick(ALONE_POLL_SECONDS if was_alone else POLL_SECONDS)
             is_alone = not nodes()
@@ -157,7 +163,8 @@ class KeyGuard:
 
     async def _search(self, transport: Transport, via: PeerInfo, dialled: set[SocketAddress]) -> None:
         assert self._key is not None
-        miner, targets = self._key.address, {via.peer, self._transport.peer_id}
+        miner = self._key.address
+        targets = {via.peer, self._transport.peer_id}
         async with asyncio.TaskGroup() as group:
             for target in targets:
                 group.create_task(self._challenge(transport, via.peer, target))

@@ -46,7 +46,9 @@ class KnownPeers:
     """
 
     def __init__(self, path: Path, transport: Transport, nodes: Callable[[], Sequence[PeerInfo]]) -> None:
-        self._path, self._transport, self._nodes = path, transport, nodes
+        self._path = path
+        self._transport = transport
+        self._nodes = nodes
         self.addresses = read_known_peers(path)
 
     async def keep_dialling(self) -> None:
@@ -75,7 +77,8 @@ class KnownPeers:
         }
         for text in self.addresses:
             latest.setdefault(text.rpartition("/")[2], text)
-        before, self.addresses = self.addresses, tuple(latest.values())[:KNOWN_MAX]
+        before = self.addresses
+        self.addresses = tuple(latest.values())[:KNOWN_MAX]
         if set(before) == set(self.addresses):
             return
         lines = "".join(f"{address}\n" for address in self.addresses)

@@ -57,7 +57,9 @@ class Reachability:
     """
 
     def __init__(self, transport: Transport, protocol: str, nodes: Callable[[], Sequence[PeerInfo]]) -> None:
-        self._transport, self._protocol, self._nodes = transport, protocol, nodes
+        self._transport = transport
+        self._protocol = protocol
+        self._nodes = nodes
         self._external = _usable(transport.config.external)
         self._confirmed: tuple[SocketAddress, ...] = ()
         self._checked_with: tuple[SocketAddress, ...] = ()
@@ -102,7 +104,8 @@ class Reachability:
 
     async def run(self) -> None:
         """Check periodically, and after the loss of an address or of the peers that confirmed it."""
-        loop, due = asyncio.get_running_loop(), 0.0
+        loop = asyncio.get_running_loop()
+        due = 0.0
         silent_since = loop.time()
         while True:
             await next_tick(POLL_SECONDS)
@@ -120,7 +123,8 @@ class Reachability:
 
     async def _check(self) -> bool:
         """Ask peers to dial back. Return `False` if a later attempt may get the missing answer."""
-        listening, ports = self.listening(), self._ports()
+        listening = self.listening()
+        ports = self._ports()
         nodes = spread(self._nodes())[:ASKED_MAX] if ports else []
         # A peer on this machine cannot tell whether other machines get through.
         nodes = [info for info in nodes if connection_scope(info) > Scope.LOOPBACK] or nodes
@@ -152,7 +156,8 @@ class Reachability:
         # Peers dial only the IP address that they see, so a failure says nothing about another external one.
         external = {address.ip for address in self._external}
         tried = [result.address for result in results if not external or result.address.ip in external]
-        self.state, self.problem = "public" if reached else "private" if tried else "unknown", None
+        self.state = "public" if reached else "private" if tried else "unknown"
+        self.problem = None
         if results:
             self.needs_relays = any(not result.is_reached and result.address in tried for result in results)
         if self.state == "private":

@@ -57,7 +57,9 @@ class RelayReservations:
         nodes: Callable[[], Sequence[PeerInfo]],
         uses_nodes: Callable[[], bool],
     ) -> None:
-        self._transport, self._nodes, self._uses_nodes = transport, nodes, uses_nodes
+        self._transport = transport
+        self._nodes = nodes
+        self._uses_nodes = uses_nodes
         self._own = _relays(own)
         self._attempts: dict[PeerId, _Attempt] = {}
 
@@ -108,7 +110,8 @@ class RelayReservations:
                 await next_tick(POLL_SECONDS)
 
     def _missing(self, pending: set[PeerId]) -> list[Relay]:
-        held, now = self.held(), asyncio.get_running_loop().time()
+        held = self.held()
+        now = asyncio.get_running_loop().time()
         chosen: list[Relay] = []
         for relay in (*self._own, *(self.offered() if self._uses_nodes() else ())):
             last = self._attempts.get(relay.peer)
@@ -132,7 +135,8 @@ class RelayReservations:
         except TransportError as error:
             failure = error.cause
             _log.debug("relay_not_reserved", relay=str(relay.address), reason=failure)
-        now, (pause, longest) = asyncio.get_running_loop().time(), RETRY_SECONDS
+        now = asyncio.get_running_loop().time()
+        pause, longest = RETRY_SECONDS
         if (last := self._attempts.pop(relay.peer, None)) and now - last.ended < 2 * longest:
             pause = min(2 * last.pause_seconds, longest)
         self._attempts[relay.peer] = _Attempt(now, pause, failure)

@@ -89,7 +89,9 @@ class Discovery:
         report: Callable[[str], None],
         config: NodeConfig,
     ) -> None:
-        self._transport, self._folder, self._report = transport, folder, report
+        self._transport = transport
+        self._folder = folder
+        self._report = report
         self._miner = None if key is None else key.address
         self._topics = chain_topics(genesis_root)
         self._sync: Sync | None = None
@@ -128,7 +130,8 @@ class Discovery:
                 return None
             return None if enclave is None else enclave.peer
 
-        transport, rules = self._transport, chain.rules
+        transport = self._transport
+        rules = chain.rules
         capacity = rules.parameters.miners_max + UNBONDED_CARDS
         table = CardTable(
             rules.genesis_root, registered_peer, chain.clock.milliseconds, capacity, unbonded_peer
@@ -176,7 +179,8 @@ class Discovery:
 
     def entries(self) -> list[str]:
         """Return the multiaddresses of the bootstrap peers and the known peers, without this node's own."""
-        own, texts = self.reachability.listening(), (*self._transport.config.bootstrap, *self.known.addresses)
+        own = self.reachability.listening()
+        texts = (*self._transport.config.bootstrap, *self.known.addresses)
         return [text for text in dict.fromkeys(texts) if socket_of(text) not in own]
 
     def bootstrap_addresses(self) -> list[str]:
@@ -198,7 +202,8 @@ class Discovery:
 
     def summary(self) -> str:
         """Say in one line how requesters reach this node."""
-        state, count = self.reachability.state, len(self.relays.held())
+        state = self.reachability.state
+        count = len(self.relays.held())
         relays = f"through {count} relay{'s' * (count != 1)}"
         if state == "public":
             return f"reachable directly, and {relays}" if count else "reachable directly"

@@ -18,7 +18,8 @@ EVENTS_MAX: Final = 50
 async def page(reader: ChainReader, before: int, count: int) -> dict[str, Any]:
     """Return up to `views.PAGE` applications below a number, newest first."""
     access = reader.access
-    total, now = await views.read_name_count(access), (await access.head()).timestamp
+    total = await views.read_name_count(access)
+    now = (await access.head()).timestamp
     numbers, cursor = numbers_before(before, total, count)
     ids = (await views.read_named(access, first=numbers[-1] - 1))[: len(numbers)] if numbers else []
     rows = [_row(app, now) for each in reversed(ids) if (app := await views.read_app(access, each))]

@@ -23,11 +23,13 @@ CHALLENGES_LISTED: Final = 20
 async def page(reader: ChainReader, before: int, count: int) -> dict[str, Any]:
     """Return the children below a number, newest first."""
     access = reader.access
-    total, parameters = await views.read_count(access), await views.read_parameters(access)
+    total = await views.read_count(access)
+    parameters = await views.read_parameters(access)
     numbers, cursor = numbers_before(before, total, count)
     states = {number: state for number in numbers if (state := await views.read_child(access, number))}
     events, searched_from = await _recent_challenges(reader, states)
-    head, rows = await access.head(), []
+    head = await access.head()
+    rows = []
     for number, state in states.items():
         open_count, listed = await _still_open(access, number, state, events)
         # The hub's state always answers for the oldest pending batch. Later ones are found through logs.

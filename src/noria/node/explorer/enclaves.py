@@ -53,7 +53,8 @@ async def one(reader: ChainReader, miner: Address) -> dict[str, Any] | None:
 
 def _registrations(engine: Engine, before: int, count: int) -> tuple[list[tuple[Address, int]], int | None]:
     """Read miners and times from the registry's storage: its views list only miners without a bond."""
-    head, slots = engine.head.hash, artifact("AttestationRegistry").storage
+    head = engine.head.hash
+    slots = artifact("AttestationRegistry").storage
     total = int.from_bytes(engine.storage(head, ATTESTATION_REGISTRY, slots["_length"].to_bytes(32)))
     expired = total - view_word(engine, head, AttestationRegistry, "count", b"", 0)
     numbers, cursor = numbers_before(before - expired, total - expired, count)

@@ -60,7 +60,8 @@ def _event(entry: IndexedLog) -> dict[str, Any] | None:
     log = decode_log(entry)
     if (contract := _DECODERS.get(log.address)) is None:
         return None
-    event, values = contract.event(log), contract.decode_log(log)
+    event = contract.event(log)
+    values = contract.decode_log(log)
     if event is None or values is None:
         return None
     return {

@@ -43,7 +43,8 @@ class Explorer:
 
     async def overview(self) -> dict[str, Any]:
         """Return the chain's totals."""
-        node, final = self._node, self._node.chain.payload_at("finalized")
+        node = self._node
+        final = self._node.chain.payload_at("finalized")
         kept_days = 0 if node.config.archive else node.config.keep_blocks_days
         return {
             **await node.execution.read(self._open_jobs.count, node.execution.head.hash, final.hash),
@@ -57,7 +58,8 @@ class Explorer:
 
     async def unreachable_miners(self) -> list[str]:
         """Return the miners without a connection, if the node would keep one to each of them."""
-        node, ranking = self._node, await self.miners.ranking()
+        node = self._node
+        ranking = await self.miners.ranking()
         connected = {node.transport.peer_id, *(info.peer for info in node.transport.peers())}
         if max(len(ranking.order), len(connected) - 1) >= node.config.peers:
             return []

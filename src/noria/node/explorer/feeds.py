@@ -24,8 +24,10 @@ REPORTS_MAX: Final = 20
 
 async def page(reader: ChainReader, before: int, count: int) -> dict[str, Any]:
     """Return the panel and the feeds before a position, newest first."""
-    access, now = reader.access, reader.execution.head.timestamp
-    total, panel = await views.read_feed_count(access), await _panel(reader)
+    access = reader.access
+    now = reader.execution.head.timestamp
+    total = await views.read_feed_count(access)
+    panel = await _panel(reader)
     numbers, cursor = numbers_before(before, total, count)
     states = await views.read_feeds(access, numbers.stop, len(numbers))
     return {
@@ -65,7 +67,9 @@ def _panel_row(panel: Panel) -> dict[str, Any]:
 
 
 def _row(feed: TitledFeed, panel: Panel | None, now: int) -> dict[str, Any]:
-    state, definition, latest = feed.state, feed.state.definition, feed.state.latest
+    state = feed.state
+    definition = feed.state.definition
+    latest = feed.state.latest
     signers = definition.signers or (panel.signers if panel else ())
     return {
         "address": checksum_address(state.address),

@@ -20,7 +20,8 @@ COUNTED_MAX: Final = 1_000
 
 async def page(reader: ChainReader, before: int, count: int) -> dict[str, Any]:
     """Return the jobs below a number, newest first."""
-    total, rules = await read_job_count(reader.access), await read_rules(reader.access)
+    total = await read_job_count(reader.access)
+    rules = await read_rules(reader.access)
     numbers, cursor = numbers_before(before, total, count)
     found = [await read_job_on_chain(reader.access, number, rules) for number in numbers]
     return {"total": total, "next": cursor, "jobs": [chain_values(each) for each in found if each]}
@@ -47,7 +48,8 @@ async def _history(reader: ChainReader, found: JobOnChain) -> dict[str, str | No
     for log in logs:
         match event := decode_event(log):
             case Opened():
-                answer["program"], budget = format_data(event.program_id), event.budget
+                answer["program"] = format_data(event.program_id)
+                budget = event.budget
             case ToppedUp():
                 budget += event.amount
             case Paid():

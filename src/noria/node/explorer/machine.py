@@ -29,14 +29,18 @@ class Machine:
     def __init__(
         self, folder: NodeFolder, root: Path = Path("/"), clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._folder, self._root, self._clock = folder, root, clock
+        self._folder = folder
+        self._root = root
+        self._clock = clock
         self._lock = threading.Lock()
         self._sizes = deque([(clock(), self._store_bytes())])
 
     def report(self) -> dict[str, Any]:
         """Return the present values. Reads the disk."""
-        disk, size = shutil.disk_usage(self._folder.engine), self._store_bytes()
-        growth, load = self._growth(size), _text(self._root / "proc/loadavg").split()
+        disk = shutil.disk_usage(self._folder.engine)
+        size = self._store_bytes()
+        growth = self._growth(size)
+        load = _text(self._root / "proc/loadavg").split()
         return {
             "cores": len(os.sched_getaffinity(0)),
             "load": float(load[0]) if load else None,
@@ -53,7 +57,8 @@ class Machine:
 
     def _store_bytes(self) -> int:
         """Count allocated blocks, because the engine's file can be sparse."""
-        blocks, size = self._folder.blocks, 0
+        blocks = self._folder.blocks
+        size = 0
         for path in (*self._folder.engine.rglob("*"), *blocks.parent.glob(f"{blocks.name}*")):
             with suppress(OSError):
                 size += path.stat().st_blocks * 512
@@ -62,7 +67,8 @@ class Machine:
     def _growth(self, size: int) -> int | None:
         """Compare with the newest sample that is a day old, or else with the start."""
         with self._lock:
-            now, sizes = self._clock(), self._sizes
+            now = self._clock()
+            sizes = self._sizes
             if now - sizes[-1][0] >= SAMPLE_SECONDS:
                 sizes.append((now, size))
             while len(sizes) > 1 and now - sizes[1][0] >= DAY_SECONDS:

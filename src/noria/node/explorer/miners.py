@@ -87,7 +87,8 @@ class MinerListing:
     """Pages of one ranking that all clients share. `snapshot_of` returns an epoch's weights, in a thread."""
 
     def __init__(self, reader: ChainReader, snapshot_of: Callable[[int], Snapshot | None]) -> None:
-        self._reader, self._snapshot_of = reader, snapshot_of
+        self._reader = reader
+        self._snapshot_of = snapshot_of
         self._ranking: asyncio.Task[Ranking] | None = None
         self._last: Ranking | None = None
         # Without this cache, each ranking would read the votes of the whole inactivity window again.
@@ -116,7 +117,8 @@ class MinerListing:
 
     async def page(self, first: int, count: int) -> dict[str, Any]:
         """Return the miners from a position on."""
-        ranking, end = await self.ranking(), first + count
+        ranking = await self.ranking()
+        end = first + count
         rows = [await self._row(ranking, address) for address in ranking.order[first:end]]
         return {
             "total": len(ranking.order),

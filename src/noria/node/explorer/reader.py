@@ -55,7 +55,8 @@ class ChainReader:
 def _newest_logs(
     engine: Engine, contract: Address, topics: Topics, count: int, oldest: int
 ) -> tuple[list[IndexedLog], int]:
-    last, span = engine.head.number, _FIRST_SPAN
+    last = engine.head.number
+    span = _FIRST_SPAN
     oldest = max(oldest, engine.first_block, last - SEARCHED_BLOCKS)
     found: list[IndexedLog] = []
     while last >= oldest and len(found) < count and span:
@@ -67,7 +68,8 @@ def _newest_logs(
         except InvalidRequest:
             span //= 8
         else:
-            last, span = first - 1, 2 * span
+            last = first - 1
+            span = 2 * span
     if len(found) > count:
         last = decode_log(found[count]).block_number
     return found[:count], last + 1
@@ -84,7 +86,8 @@ def view_word(
     engine: Engine, block_hash: bytes, contract: Contract, view: str, argument: bytes, word: int
 ) -> int:
     """Return one word of a view's result. This is many times faster than the bindings, but it blocks."""
-    function, address = contract.function(view), contract.address.hex()
+    function = contract.function(view)
+    address = contract.address.hex()
     data = function.selector + argument.rjust(32, b"\0")
     request = f'{{"to":"0x{address}","data":"0x{data.hex()}"}}'.encode()
     result = engine.call(block_hash, request, gas_cap=_VIEW_GAS)

@@ -30,6 +30,7 @@ class Refutations:
         if state is not CheckState.REFUTED:
             return
         if (block := self._view.block(root)) and (certificate := self._view.certificate(root)):
-            self.blocks[root], self.certificates[root] = block, certificate
+            self.blocks[root] = block
+            self.certificates[root] = certificate
         for old in list(self.blocks)[:-REFUTATIONS_MAX]:
             del self.blocks[old], self.certificates[old]

@@ -33,7 +33,8 @@ def page(engine: Engine, address: Address, before: int, count: int) -> dict[str,
     """
     oldest = max(engine.first_block, engine.history_start, 1)
     before = min(before, (engine.head.number + 1) * PLACES)
-    top, effort = (before - 1) // PLACES, 0
+    top = (before - 1) // PLACES
+    effort = 0
     deadline = time.monotonic() + SECONDS_MAX
     rows: list[dict[str, Any]] = []
     for number in range(top, max(top - BLOCKS_MAX, oldest - 1), -1):
@@ -66,7 +67,8 @@ def page(engine: Engine, address: Address, before: int, count: int) -> dict[str,
 def _row(
     engine: Engine, address: Address, block: bytes, index: int, sent: Transaction
 ) -> dict[str, Any] | None:
-    header, encoded = engine.header(block), engine.receipt_json(block, index)
+    header = engine.header(block)
+    encoded = engine.receipt_json(block, index)
     if header is None or encoded is None:
         return None
     receipt = msgspec.json.decode(encoded, type=_Receipt)

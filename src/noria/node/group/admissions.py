@@ -27,7 +27,9 @@ class Admissions:
     """Admits the holders of a member's invitations, and expels those of the revoked ones."""
 
     def __init__(self, access: ChainAccess, issued: IssuedInvitations, sender: TransactionSender) -> None:
-        self._access, self._issued, self._sender = access, issued, sender
+        self._access = access
+        self._issued = issued
+        self._sender = sender
 
     async def admit(self, issued: Issued, request: Admit) -> Admitted | Declined:
         """Make an account a member, unless a founder has expelled it."""

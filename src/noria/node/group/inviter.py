@@ -65,7 +65,9 @@ class Inviter:
     welcome: Welcome
 
     def __init__(self, invitation: Invitation, keys: GroupKeys, source: str = EVERYWHERE) -> None:
-        self._invitation, self._keys, self._source = invitation, keys, source
+        self._invitation = invitation
+        self._keys = keys
+        self._source = source
 
     def __str__(self) -> str:
         return f"{self._invitation.host} (port {self._invitation.port})"
@@ -88,7 +90,8 @@ class Inviter:
         await self._connection.close()
 
     async def _connect(self) -> None:
-        host, port = self._invitation.host, self._invitation.port
+        host = self._invitation.host
+        port = self._invitation.port
         stream = socket.socket()
         try:
             stream.setblocking(False)
@@ -159,7 +162,8 @@ class Inviter:
 
     def clock_problem(self) -> str | None:
         """Describe a difference between the clocks that the round trip cannot explain."""
-        ahead, behind = self._asked - self.welcome.clock, self.welcome.clock - self._answered
+        ahead = self._asked - self.welcome.clock
+        behind = self.welcome.clock - self._answered
         if max(ahead, behind) <= CLOCK_SECONDS_MAX:
             return None
         difference = f"{ahead:,.1f} s ahead of" if ahead > 0 else f"{behind:,.1f} s behind"

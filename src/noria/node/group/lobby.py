@@ -91,9 +91,14 @@ class Lobby:
         reporter_programs: tuple[Hash32, ...] = (),
     ) -> None:
         self.reason = "the lobby is opening"
-        self._science, self._native, self._issued = science, native, issued
+        self._science = science
+        self._native = native
+        self._issued = issued
         self._reporter_programs = reporter_programs
-        self._name, self._keys, self._own, self._tell = name, keys, own, tell
+        self._name = name
+        self._keys = keys
+        self._own = own
+        self._tell = tell
         self._seats: dict[_Guest, Enter] = {}
         self._timestamp: int | None = None
         self._founded: Founded | None = None
@@ -178,7 +183,8 @@ class Lobby:
 
     async def _reply(self, guest: _Guest, request: Request) -> Reply:
         if isinstance(request, Hello):
-            own, science = self._own.machine, self._science
+            own = self._own.machine
+            science = self._science
             return Welcome(
                 self._name,
                 messages.VERSION,
@@ -219,7 +225,8 @@ class Lobby:
         self._seats[guest] = request
 
     def _take_signature(self, guest: _Guest, poll: Poll) -> None:
-        seat, founder = self._seats.get(guest), poll.founder
+        seat = self._seats.get(guest)
+        founder = poll.founder
         if seat is None:
             raise GroupError("this machine has lost its seat in the lobby: join again")
         if founder is None or self._timestamp is None or poll.timestamp != self._timestamp:

@@ -50,13 +50,15 @@ async def move_fund(access: ParentAccess, spec: ChainSpec, fund: PrivateKey) -> 
     One transaction pays everyone, and all members give it the same nonce, so only one attempt can succeed.
     """
     # The nonce comes first: if a block spends the balance after it was read, that block also uses the nonce.
-    nonce, balance = await access.mined_nonce(fund.address), await access.balance(fund.address)
+    nonce = await access.mined_nonce(fund.address)
+    balance = await access.balance(fund.address)
     final = await access.block(await access.finalised_number())
     if balance <= DUST or final is None or not spec.is_active(WAGES, final.timestamp):
         return False
     miners = [await read_miner_terms(access, each) for each in await read_miner_addresses(access)]
     members = [terms.miner for terms in miners if terms is not None and terms.bond][:MEMBERS_MAX]
-    gas, tip = GAS + GAS_PER_MEMBER * len(members), await access.tip()
+    gas = GAS + GAS_PER_MEMBER * len(members)
+    tip = await access.tip()
     fee = 2 * (await access.head()).base_fee + tip
     if not members or (value := balance - gas * fee) <= 0:
         return False

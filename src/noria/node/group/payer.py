@@ -48,7 +48,8 @@ class Payer:
     def __init__(
         self, access: ChainAccess, issued: IssuedInvitations, accounts: Sequence[PrivateKey]
     ) -> None:
-        self._access, self._issued = access, issued
+        self._access = access
+        self._issued = issued
         self._senders = [TransactionSender(access, key) for key in accounts]
         self.admissions = Admissions(access, issued, self._senders[-1])
         self._promised = dict.fromkeys(self._senders, 0)
@@ -117,7 +118,8 @@ class Payer:
         )
 
     async def _pay(self, sender: TransactionSender, issued: Issued, request: Pay) -> Outcome:
-        receiver, wei = Address(request.receiver), int(request.wei)
+        receiver = Address(request.receiver)
+        wei = int(request.wei)
         try:
             await asyncio.to_thread(self._issued.charge, issued, request)
         except GroupError as error:

@@ -24,7 +24,9 @@ class Reception:
     def __init__(
         self, node: FullNode, keys: GroupKeys, port: int, issued: IssuedInvitations, *, native: bool = False
     ) -> None:
-        self._node, self._keys, self._issued = node, keys, issued
+        self._node = node
+        self._keys = keys
+        self._issued = issued
         self._native = native
         self._machine = Machine(machine_name(), node.transport.peer_id, port)
         self._spec = node.spec.to_json()

@@ -184,7 +184,9 @@ async def _download(
     progress: Callable[[str], None],
 ) -> None:
     """Retry with all connected peers until the download completes or the idle timeout expires."""
-    name, shown, reason = BlobName(BlobKind.PROGRAM, program), format_data(program), "no peer is connected"
+    name = BlobName(BlobKind.PROGRAM, program)
+    shown = format_data(program)
+    reason = "no peer is connected"
     since = logged_at = loop_time()
 
     def on_piece(pieces: int, count: int) -> None:

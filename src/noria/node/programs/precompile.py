@@ -42,7 +42,8 @@ async def compile_runtime(
     A separate process compiles, so no unit waits for a worker, and cancellation ends the work at once. The
     cache's lock makes other nodes on this machine wait for the same compilation.
     """
-    loaded, seconds = asyncio.create_task(compile_program(source, cache, "wasmtime")), 0.0
+    loaded = asyncio.create_task(compile_program(source, cache, "wasmtime"))
+    seconds = 0.0
     try:
         while (await asyncio.wait([loaded], timeout=PROGRESS_SECONDS))[1]:
             seconds += PROGRESS_SECONDS

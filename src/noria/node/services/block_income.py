@@ -50,10 +50,12 @@ async def count_blocks(chain: ConsensusChain, journal: MinerJournal, miner: Addr
 
 
 def _step(chain: ConsensusChain, miner: Address, counted: int) -> list[Statement]:
-    engine, statements = chain.execution.engine, []
+    engine = chain.execution.engine
+    statements = []
     blocks = chain.store.final_range(counted + 1, STEP_BLOCKS)
     for stored in blocks:
-        header, body = engine.header(stored.payload), chain.store.body(stored.root)
+        header = engine.header(stored.payload)
+        body = chain.store.body(stored.root)
         if header and body and (block := decode_block(body.block)).header.proposer == miner:
             is_full = block.certificate is not None or not chain.rules.has_wages(stored.slot)
             income = block_income(engine, header, chain.rules.parameters.pool_rate, is_full=is_full)

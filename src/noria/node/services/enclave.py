@@ -50,8 +50,10 @@ class NodeEnclave:
 
     def status(self) -> dict[str, Any]:
         """Return the enclave's state for the RPC."""
-        enclave, entry = self.supervisor, self.registration.entry
-        signer, claims = enclave.signer, enclave.claims
+        enclave = self.supervisor
+        entry = self.registration.entry
+        signer = enclave.signer
+        claims = enclave.claims
         return {
             "simulated": enclave.is_simulated,
             "ready": signer is not None,
@@ -75,7 +77,8 @@ async def start_enclave(node: FullNode, key: PrivateKey, sender: TransactionSend
     EnclaveUnavailable, InvalidConfiguration
         If the machine cannot run an enclave, or the chain does not pin its program.
     """
-    config, engine = node.config, node.execution.engine
+    config = node.config
+    engine = node.execution.engine
 
     def recent_block() -> Head | None:
         found = engine.canonical_hash(max(0, node.execution.head.number - QUOTE_DEPTH))
@@ -107,7 +110,8 @@ async def start_enclave(node: FullNode, key: PrivateKey, sender: TransactionSend
 
 
 def _host(node: FullNode, miner: Address) -> EnclaveHost:
-    config, module = node.config, node.programs.get(pinned("python").program_id)
+    config = node.config
+    module = node.programs.get(pinned("python").program_id)
     if module is None:
         raise InvalidConfiguration(
             f"enclave: runs only this release's Python, which {node.spec.name} does not pin: omit --enclave"

@@ -52,13 +52,18 @@ class JuryService:
         serves: bool = True,
         is_behind: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._access, self._spec, self.duty, self._convictions = access, spec, duty, convictions
-        self._serves, self._is_behind = serves, is_behind
+        self._access = access
+        self._spec = spec
+        self.duty = duty
+        self._convictions = convictions
+        self._serves = serves
+        self._is_behind = is_behind
         self._awaited_fork: str | None = None
 
     def status(self) -> dict[str, Any]:
         """Return the juror's activity since the start, for the RPC."""
-        duty, fork = self.duty, self._awaited_fork
+        duty = self.duty
+        fork = self._awaited_fork
         return {
             "serving": self._serves and fork is None,
             "cases": duty.open_cases,

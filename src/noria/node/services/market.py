@@ -99,8 +99,12 @@ async def start_market(
     MinerJournalError, BlobStoreError
         If the miner's files are unusable.
     """
-    config, folder, chain, access = node.config, node.folder, node.chain, node.access
-    rules, stack = chain.rules, node.signers
+    config = node.config
+    folder = node.folder
+    chain = node.chain
+    access = node.access
+    rules = chain.rules
+    stack = node.signers
     try:
         market_rules = await read_rules(access)
     except ChainAccessError as error:
@@ -171,7 +175,8 @@ def job_weight_rules(execution: ExecutionChain, opened_block: int) -> WeightRule
 
     The requester of an earlier job may not know of a fork, and would ban a miner that applied it.
     """
-    engine, spec = execution.engine, execution.spec
+    engine = execution.engine
+    spec = execution.spec
     payload = engine.canonical_hash(opened_block)
     header = None if payload is None else engine.header(payload)
     opened_seconds = spec.timestamp if header is None else header.timestamp
@@ -184,7 +189,8 @@ def batches_in_window(chain: ConsensusChain, miner: Address) -> set[Hash32] | No
     Reads the contracts' ledger, newest credit first.
     """
     view = chain.tree.view(chain.head.root)
-    parameters, status = chain.rules.parameters, chain.status
+    parameters = chain.rules.parameters
+    status = chain.status
     # The ledger of a node that is catching up lacks the newest batches.
     if view is None or status.slot - status.head_slot > parameters.epoch_slots:
         return None

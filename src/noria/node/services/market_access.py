@@ -40,7 +40,8 @@ class NodeAccess(ExecutionAccess):
 
     def __init__(self, chain: ConsensusChain, transport: Transport) -> None:
         super().__init__(chain.execution)
-        self._chain, self._transport = chain, transport
+        self._chain = chain
+        self._transport = transport
         self.directory: MinerDirectory | None = None
 
     @property

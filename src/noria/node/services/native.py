@@ -51,13 +51,15 @@ async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Hos
 
 
 async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: AsyncExitStack) -> Host:
-    config, folder = node.config, node.folder.jobs / "native"
+    config = node.config
+    folder = node.folder.jobs / "native"
     if config.native_storage_mb is None:
         storage_bytes = (await asyncio.to_thread(shutil.disk_usage, node.folder.jobs)).free // 2
     else:
         storage_bytes = config.native_storage_mb << 20
     # PyTorch alone takes 6 GB. Uploads, the calls' working folders and kept results share the other half.
-    package_bytes, part = storage_bytes // 2, storage_bytes // 6
+    package_bytes = storage_bytes // 2
+    part = storage_bytes // 6
     secrets = (node.folder.path, config.miner_account_keystore, config.miner_keystore, config.password_file)
     settings = MachineSettings(
         folder=folder / "machine",

@@ -33,7 +33,10 @@ async def start_reporter(node: FullNode, account: PrivateKey, sender: Transactio
     InvalidConfiguration, ReporterStorageError
         If a setting or one of the reporter's files is unusable.
     """
-    config, folder, root, stack = node.config, node.folder.oracle, node.access.genesis_root, node.signers
+    config = node.config
+    folder = node.folder.oracle
+    root = node.access.genesis_root
+    stack = node.signers
     guard = await asyncio.to_thread(SigningGuard, folder / "signed.sqlite", root, time.time())
     stack.callback(guard.close)
     quota_bytes = config.oracle_storage_mb << 20

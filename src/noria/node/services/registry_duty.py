@@ -75,9 +75,16 @@ class RegistryDuty:
         is_behind: Callable[[], bool] = lambda: False,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._access, self._spec, self._miner, self._sender = access, spec, miner, sender
-        self._folder, self._offers_work, self._chosen = folder, offers_work, chosen
-        self._say, self._is_behind, self._clock = say, is_behind, clock
+        self._access = access
+        self._spec = spec
+        self._miner = miner
+        self._sender = sender
+        self._folder = folder
+        self._offers_work = offers_work
+        self._chosen = chosen
+        self._say = say
+        self._is_behind = is_behind
+        self._clock = clock
         self._epoch_seconds = spec.parameters.epoch_slots * spec.parameters.slot_seconds
         self._declared = read_declaration(folder)
         self._said = ""
@@ -136,7 +143,8 @@ class RegistryDuty:
         return self._due_capacity(terms, await self._access.head(), is_inactive=is_inactive)
 
     def _due_capacity(self, terms: MinerTerms, head: Head, *, is_inactive: bool) -> int:
-        parameters, spec = self._spec.parameters, self._spec
+        parameters = self._spec.parameters
+        spec = self._spec
         covered = terms.bond // parameters.bond_per_capacity_wei * (terms.bond >= parameters.bond_min_wei)
         declared = self._note(terms, covered if is_inactive else 0)
         if not spec.is_active(WAGES, head.timestamp):

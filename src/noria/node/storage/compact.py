@@ -67,7 +67,8 @@ def compact_chain(data_dir: Path, retention: Retention | None, progress: Progres
     with ExitStack() as stack:
         folder.lock()
         stack.callback(folder.release)
-        spec, before = folder.specification(None), _size(folder)
+        spec = folder.specification(None)
+        before = _size(folder)
         with closing(Engine(str(folder.engine), spec.engine_json())) as engine:
             _require_space(folder.engine, 0)
             genesis = engine.header(engine.genesis_hash)
@@ -100,7 +101,8 @@ def _prune(pruner: Pruner, engine: Engine, store: BlockStore, progress: Progress
 
 
 def _require_space(path: Path, copy_bytes: int) -> None:
-    needed, free = copy_bytes + SPARE_BYTES, shutil.disk_usage(path).free
+    needed = copy_bytes + SPARE_BYTES
+    free = shutil.disk_usage(path).free
     if free < needed:
         raise CannotCompact(
             f"compacting {path} needs {needed >> 20:,} MiB of free space, but the disk has {free >> 20:,}"

@@ -136,7 +136,8 @@ async def _open_replay(
     engine = Engine(str(folder / "engine"), spec.engine_json(), sync=False)
     stack.callback(engine.close)
     execution = await stack.enter_async_context(ExecutionChain(engine, spec))
-    blocks, retention = folder / "blocks.sqlite", Retention(block_days=1)
+    blocks = folder / "blocks.sqlite"
+    retention = Retention(block_days=1)
     chain = await open_chain(
         execution, blocks, wall=time.time, runner=runner, durable=False, retention=retention
     )
@@ -151,7 +152,8 @@ async def _replay(
     # A running node keeps advancing. Read finality first, so that the blocks read later must support it.
     recorded = next(iter(store.final_checkpoints()), None)
     above = list(store.not_final())
-    last, before = 0, chain.rules.genesis_root
+    last = 0
+    before = chain.rules.genesis_root
     for stored in longest_chain(store, above):
         if height is not None and stored.height > height:
             break

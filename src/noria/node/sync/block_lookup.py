@@ -64,17 +64,22 @@ class BlockLookup:
         start_range_sync: Callable[[], None],
         refresh_status: Callable[[PeerId], Awaitable[None]],
     ) -> None:
-        self._transport, self._topics, self._chain = transport, topics, chain
-        self._heads, self._spawn = heads, tasks.spawn
+        self._transport = transport
+        self._topics = topics
+        self._chain = chain
+        self._heads = heads
+        self._spawn = tasks.spawn
         self._penalties = PeerPenalties(transport, heads)
-        self._start_range_sync, self._refresh_status = start_range_sync, refresh_status
+        self._start_range_sync = start_range_sync
+        self._refresh_status = refresh_status
         self._missing: set[Hash32] = set()
 
     def request(self, root: Hash32, source: str) -> None:
         """Fetch a block that queued blocks depend on, asking ``source`` first."""
         if root in self._missing or len(self._missing) >= MISSING_MAX:
             return
-        far, status = self._chain.head.node.height + CHUNK, self._heads.statuses.get(PeerId(source))
+        far = self._chain.head.node.height + CHUNK
+        status = self._heads.statuses.get(PeerId(source))
         if self._heads.best_height() > far and (status is None or status.head_height > far):
             # Use range sync: walking back through the parents would take one request per block.
             self._start_range_sync()

@@ -51,7 +51,10 @@ class InputTransfer:
     def __init__(
         self, transport: TransportProtocol, protocol: str, chain: ConsensusChain, penalties: PeerPenalties
     ) -> None:
-        self._transport, self._protocol, self._chain, self._penalties = transport, protocol, chain, penalties
+        self._transport = transport
+        self._protocol = protocol
+        self._chain = chain
+        self._penalties = penalties
         self._senders: dict[str, asyncio.Timeout] = {}
 
     async def answer(self, request: Request) -> bytes:
@@ -69,7 +72,8 @@ class InputTransfer:
         InputMissing
             If they do not arrive in time, or the sender already has a download.
         """
-        ids, store = received.chunk_ids, self._chain.store
+        ids = received.chunk_ids
+        store = self._chain.store
         try:
             async with asyncio.timeout(DOWNLOAD_SECONDS) as limit:
                 with self._admitted(received, limit):
@@ -111,7 +115,9 @@ class _Download:
     def __init__(
         self, transport: TransportProtocol, protocol: str, penalties: PeerPenalties, ids: Sequence[BlobId]
     ) -> None:
-        self._transport, self._protocol, self._penalties = transport, protocol, penalties
+        self._transport = transport
+        self._protocol = protocol
+        self._penalties = penalties
         self._due = dict.fromkeys(ids, -math.inf)  # The time from which each missing chunk may be requested.
         self._found: dict[BlobId, bytes] = {}
         self._next: deque[PeerId] = deque()

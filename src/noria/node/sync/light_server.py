@@ -43,9 +43,13 @@ class LightServer:
     """Serves `noria.light.messages` from a chain. It has no task of its own."""
 
     def __init__(self, chain: ConsensusChain, access: NodeAccess) -> None:
-        self._chain, self._access, self._engine = chain, access, chain.execution.engine
-        self._peer_rate, self._total_rate = RateLimit(PEER_QUERIES), RateLimit(ALL_QUERIES)
-        self._reading, self._searching = asyncio.Lock(), asyncio.Lock()
+        self._chain = chain
+        self._access = access
+        self._engine = chain.execution.engine
+        self._peer_rate = RateLimit(PEER_QUERIES)
+        self._total_rate = RateLimit(ALL_QUERIES)
+        self._reading = asyncio.Lock()
+        self._searching = asyncio.Lock()
         self._signed_header = lru_cache(HEADERS_CACHED)(self._read_signed_header)
 
     def serve(self, transport: TransportProtocol) -> None:
@@ -180,7 +184,8 @@ class LightServer:
         return messages.Pending([wanted[nonce] for nonce in sorted(wanted)[: messages.PENDING_MAX]])
 
     def _recently_mined(self, query: messages.GetPending) -> list[Transaction]:
-        engine, found = self._engine, list[Transaction]()
+        engine = self._engine
+        found = list[Transaction]()
         header = engine.head
         missing = engine.account(header.hash, query.address).nonce - query.nonce
         for _ in range(min(RECENT_BLOCKS, header.number)):

@@ -71,7 +71,8 @@ class PeerClocks:
         self._clocks[peer] = ahead_milliseconds / 1000
         kept = {*present, peer}
         self._clocks = {known: ahead for known, ahead in self._clocks.items() if known in kept}
-        ahead, before = median(self._clocks.values()), self.ahead_seconds
+        ahead = median(self._clocks.values())
+        before = self.ahead_seconds
         if abs(ahead) > self._limit and (before is None or abs(before) <= self._limit):
             _log.warning(
                 "clock_differs",

@@ -18,7 +18,8 @@ class PeerPenalties:
     """Lowers a peer's score in ``transport`` and starts its backoff in ``heads``."""
 
     def __init__(self, transport: TransportProtocol, heads: PeerHeads) -> None:
-        self._transport, self._heads = transport, heads
+        self._transport = transport
+        self._heads = heads
 
     def apply(self, peer: PeerId, score: float, reason: str) -> None:
         """Log the reason, back off from the peer and add the negative ``score`` to its score."""

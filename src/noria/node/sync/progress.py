@@ -34,7 +34,8 @@ def sync_progress(node: FullNode) -> SyncProgress | None:
     A node that lacks one block is in sync, because the newest block usually arrives by gossip. A node that
     expects peers, has a stale head and has not received any status yet is still syncing.
     """
-    sync, head = node.sync, node.chain.head.node
+    sync = node.sync
+    head = node.chain.head.node
     needs_peers = bool(node.config.bootstrap or node.config.mdns)
     is_uncertain = needs_peers and not sync.has_peer_status and node.chain.slot - head.slot > TIP_SLOTS
     if sync.goal <= head.height + 1 and not is_uncertain:

@@ -90,8 +90,11 @@ class RangeSync:
         heads: PeerHeads,
         tasks: BackgroundTasks,
     ) -> None:
-        self._transport, self._topics, self._chain = transport, topics, chain
-        self._heads, self._spawn = heads, tasks.spawn
+        self._transport = transport
+        self._topics = topics
+        self._chain = chain
+        self._heads = heads
+        self._spawn = tasks.spawn
         self._penalties = PeerPenalties(transport, heads)
         self._behind = asyncio.Event()
         self._flush_deferred = False
@@ -107,7 +110,8 @@ class RangeSync:
             self._behind.clear()
             branch: _Branch | None = None
             while (branch := self._next(branch)) is not None:
-                before, first = self._chain.head.root, branch.height + 1
+                before = self._chain.head.root
+                first = branch.height + 1
                 try:
                     branch = await self._round(first, branch.peer)
                 except ChunkFailed as failure:
@@ -133,7 +137,8 @@ class RangeSync:
 
     def _next(self, branch: _Branch | None) -> _Branch | None:
         """Return the branch to fetch next, or `None` if no available peer has more blocks."""
-        heights, head = self._heads.heights(), self._chain.head
+        heights = self._heads.heights()
+        head = self._chain.head
         if branch is not None and branch.peer in heights:
             return branch
         if branch is not None and branch.peer is not None and not self._is_head_of(branch.peer, branch.root):
@@ -234,7 +239,8 @@ class RangeSync:
 
     def _require_height(self, peer: PeerId, found: _Branch) -> None:
         """Reject a chunk that ends at the wrong height. A peer could otherwise resend old blocks for ever."""
-        known, stored = self._chain.tree.get(found.root), self._chain.store.block
+        known = self._chain.tree.get(found.root)
+        stored = self._chain.store.block
         at = known.node if known is not None else stored(found.root)
         if at is None or at.height != found.height:
             reason = f"its blocks do not end at height {found.height}"
@@ -283,7 +289,8 @@ class RangeSync:
         self, peer: PeerId, received_blocks: list[ReceivedBlock], verifier: BatchVerifier
     ) -> None:
         """Import a chunk in segments, falling back to a single block if a segment fails."""
-        chain, at = self._chain, 0
+        chain = self._chain
+        at = 0
         while at < len(received_blocks):
             if received_blocks[at].root in chain.tree:
                 verifier.on_imported(received_blocks[at].root)
@@ -302,7 +309,8 @@ class RangeSync:
             at += 1
 
     async def _import_one(self, peer: PeerId, received: ReceivedBlock) -> None:
-        chain, header = self._chain, received.block.header
+        chain = self._chain
+        header = received.block.header
         # A block with an unknown parent would wait in the import queue and stall this round.
         if header.parent_root not in chain.tree:
             if chain.store.block(received.root) is not None:
@@ -325,7 +333,8 @@ class RangeSync:
 
 def _segment(received_blocks: list[ReceivedBlock], at: int) -> list[ReceivedBlock]:
     """Return the consecutive blocks that start at index ``at``, within the segment limits."""
-    segment, size = [received_blocks[at]], received_blocks[at].size
+    segment = [received_blocks[at]]
+    size = received_blocks[at].size
     for received in received_blocks[at + 1 : at + SEGMENT_BLOCKS]:
         size += received.size
         if received.block.header.parent_root != segment[-1].root or size > SEGMENT_BYTES:

@@ -84,7 +84,9 @@ class Sync:
         chain: ConsensusChain,
         upgrades: Sequence[Upgrade] = (),
     ) -> None:
-        self._transport, self._topics, self._chain = transport, topics, chain
+        self._transport = transport
+        self._topics = topics
+        self._chain = chain
         self._heads = PeerHeads(chain)
         self._penalties = PeerPenalties(transport, self._heads)
         self._tasks = BackgroundTasks("sync", expected=(ChunkFailed,))
@@ -109,7 +111,8 @@ class Sync:
 
     def start(self) -> None:
         """Start serving requests, polling the peers' status and catching up."""
-        topics, serve = self._topics, self._transport.serve
+        topics = self._topics
+        serve = self._transport.serve
         serve(topics.status_2, self._serve_status)
         serve(topics.status, self._serve_status)
         serve(topics.range, self._blocks.by_range)
@@ -174,7 +177,8 @@ class Sync:
     def own_status(self) -> PeerStatus:
         """Return this node's status message."""
         chain = self._chain
-        final, head = chain.tree.final, chain.head
+        final = chain.tree.final
+        head = chain.head
         return PeerStatus(
             chain.rules.genesis_root,
             final.epoch,
@@ -210,7 +214,8 @@ class Sync:
         missing: str | None = None
         while True:
             await asyncio.sleep(STATUS_SECONDS)
-            reported, missing = missing, self.missing_history
+            reported = missing
+            missing = self.missing_history
             if missing and not reported:
                 _log.error("history_unavailable", reason=missing)
             self._ask_all()
@@ -257,7 +262,8 @@ class Sync:
         if self.forks.has_split(peer):
             self._part_from(peer)
             return
-        was_behind, self.has_peer_status = self.is_behind, True
+        was_behind = self.is_behind
+        self.has_peer_status = True
         if self._heads.record(peer, status):
             if not was_behind:
                 self.first_height = self._chain.head.node.height

@@ -26,7 +26,8 @@ class StepService:
     """Runs from `start` until the chain stops. Its failures never stop the node."""
 
     def __init__(self, chain: ConsensusChain, transport: TransportProtocol) -> None:
-        self._chain, self._transport = chain, transport
+        self._chain = chain
+        self._transport = transport
         self.store = StepStore(chain.store.path, chain.rules.genesis_root)
         self.problem: str | None = None
         """Why the steps' file is unusable, if it is."""
@@ -45,7 +46,8 @@ class StepService:
             raise Refusal("this node cannot read its steps") from error
 
     async def _record(self) -> None:
-        recorder, problem = StepRecorder(self._chain, self.store), ""
+        recorder = StepRecorder(self._chain, self.store)
+        problem = ""
         while self._chain.running:
             # An overflow also means that finality has changed.
             async with self._chain.events.subscribe_finality(1) as changes:

@@ -38,7 +38,9 @@ class OracleAccount:
     """An account that uses the hub. `report` receives a line for each step."""
 
     def __init__(self, access: RpcAccess, key: PrivateKey, report: Callable[[str], None]) -> None:
-        self.access, self.address, self.report = access, key.address, report
+        self.access = access
+        self.address = key.address
+        self.report = report
         self._key = key
         self._sender = parent_sender(access, key)
 
@@ -72,7 +74,8 @@ class OracleAccount:
 
     async def check_signer(self, feed: FeedDefinition) -> None:
         """Raise `NotTheSigner` unless this account can safely report for the feed on its own."""
-        name, me = checksum_address(feed.address), checksum_address(self.address)
+        name = checksum_address(feed.address)
+        me = checksum_address(self.address)
         if feed.uses_panel:
             raise NotTheSigner(f"only the panel signs {name}: open your own feed with `noria oracle feed`")
         if self.address not in feed.signers:

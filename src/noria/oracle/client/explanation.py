@@ -48,9 +48,11 @@ async def explain_request(access: RpcAccess, number: int) -> list[str]:
         return [f"request {number}: {INVALID_SOURCE}"]
     if (block := await access.block(log.block_number)) is None:
         raise NotVerifiable(f"request {number} {TOO_OLD}")
-    request, until = await read_request(access, number), (await access.head()).timestamp
+    request = await read_request(access, number)
+    until = (await access.head()).timestamp
     if found := await find_event(access, Answered, number, oldest=block.number):
-        state, until = f"was answered with {show_answer(source, found[0])}", found[0].time
+        state = f"was answered with {show_answer(source, found[0])}"
+        until = found[0].time
     else:
         state = "has expired" if request is None else "is still open"
     given = show_data(asked.args, source.computation.inputs) if source.computation else quote(asked.args)
@@ -74,7 +76,8 @@ async def explain_feed(access: RpcAccess, feed: FeedState) -> list[str]:
         return [
             "the panel does not serve this feed, because it has too little money: see `noria oracle fund`"
         ]
-    now, every = (await access.head()).timestamp, feed.terms.every
+    now = (await access.head()).timestamp
+    every = feed.terms.every
     time = (now - ROUND_SECONDS) // every * every
     if feed.charged_until > feed.paid_time and time <= feed.charged_until:
         # The service began after that round, so no report can come of it.
@@ -95,7 +98,9 @@ async def _round(
 
 def diagnose(source: SourceDocument, views: Sequence[MemberView], needed: int, spread: int) -> list[str]:
     """Return a summary of one round, then a line for each member."""
-    numbers, texts, errors = list[int](), Counter[bytes](), Counter[bytes]()
+    numbers = list[int]()
+    texts = Counter[bytes]()
+    errors = Counter[bytes]()
     for view in views:
         if view.value is not None and view.text is None:
             numbers.append(int(view.value))
@@ -137,5 +142,6 @@ def _show(source: SourceDocument, view: MemberView, around: int) -> str:
         return f"the error {quote(text)}"
     if source.computation is not None:
         return show_data(text, [source.computation.output])
-    start, stop = max(around - EXCERPT_BYTES, 0), around + EXCERPT_BYTES
+    start = max(around - EXCERPT_BYTES, 0)
+    stop = around + EXCERPT_BYTES
     return "…" * (start > 0) + quote(text[start:stop]) + "…" * (stop < len(text))

@@ -34,7 +34,8 @@ async def find_event(
 ) -> tuple[_E, EventLog] | None:
     """Search from the head back to block `oldest` for the event with these indexed values."""
     topics = [[topic_of(kind)], *([Hash32(value.to_bytes(32))] for value in indexed)]
-    last, blocks = (await access.head()).number, FIRST_BLOCKS
+    last = (await access.head()).number
+    blocks = FIRST_BLOCKS
     for _ in range(QUERIES_MAX):
         if last < oldest or blocks == 0:
             break
@@ -49,7 +50,8 @@ async def find_event(
         for log in logs:
             if isinstance(event := decode_event(log), kind):
                 return event, log
-        last, blocks = first - 1, min(2 * blocks, BLOCKS_MAX)
+        last = first - 1
+        blocks = min(2 * blocks, BLOCKS_MAX)
     return None
 
 

@@ -79,8 +79,12 @@ class MirrorKeeper:
         key: PrivateKey,
         max_fee: int = MAX_FEE_WEI,
     ) -> None:
-        self._parent, self._operator, self._child = parent, operator, child
-        self._feed, self._key, self._max_fee = feed, key, max_fee
+        self._parent = parent
+        self._operator = operator
+        self._child = child
+        self._feed = feed
+        self._key = key
+        self._max_fee = max_fee
         self._highest_round = 0
         self._nonces: set[int] = set()
         self.mirrored: Mirrored | None = None
@@ -92,12 +96,16 @@ class MirrorKeeper:
 
         `report` receives the reason for each wait. Raises `MirrorError`, see `FAILURES_MAX`.
         """
-        shown, reported, failures = None, None, 0
+        shown = None
+        reported = None
+        failures = 0
         while True:
             try:
-                reason, failures = await self.step(), 0
+                reason = await self.step()
+                failures = 0
             except (ChainAccessError, MirrorError) as error:
-                reason, failures = f"trying again: {error}", failures + 1
+                reason = f"trying again: {error}"
+                failures = failures + 1
                 if failures >= FAILURES_MAX and (until is not None or shown is None):
                     raise MirrorError(str(error)) from None
             if self.mirrored is not None and self.mirrored != shown:
@@ -147,7 +155,8 @@ class MirrorKeeper:
         except CallFailed as error:
             return f"{reason}; the main chain's node cannot prove the present anchor: {error.reason}"
         if number > self._highest_round:
-            self._highest_round, self._nonces = number, set()
+            self._highest_round = number
+            self._nonces = set()
         data = update_call(
             read_quantity(head.timestamp, "eth_getBlockByNumber"),
             parse_data(header),
@@ -162,7 +171,9 @@ class MirrorKeeper:
         return Round.from_word(read_quantity(word, "eth_getStorageAt")).number
 
     async def _send(self, to: Address, data: bytes, nonce: int) -> str | None:
-        operator, child, sender = self._operator, self._child, self._key.address
+        operator = self._operator
+        child = self._child
+        sender = self._key.address
         if len(self._nonces | {nonce}) > PAYMENTS_MAX:
             raise MirrorError(
                 f"{PAYMENTS_MAX} transactions had no effect on {child.label}, so no more are paid for this "

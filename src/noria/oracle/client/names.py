@@ -48,7 +48,8 @@ async def find_feed(access: ChainAccess, reference: str, me: Address | None = No
         return feed
     if (count := await read_feed_count(access)) > SEARCHED_MAX:
         raise AmbiguousTitle(f"{count:,} feeds are too many to compare their titles: give the feed's address")
-    found, title = await feeds_called(access, reference, me), plain_text(reference)
+    found = await feeds_called(access, reference, me)
+    title = plain_text(reference)
     if not found:
         whose = "" if me is None else f" that {checksum_address(me)} signs"
         raise UnknownFeed(f"no feed{whose} has the title {title!r}: see `noria oracle list`")

@@ -46,7 +46,8 @@ class PostedReport:
 
 async def round_report(access: RpcAccess, feed: FeedState, number: int | None = None) -> PostedReport:
     """Return the report of a feed's round, by default the latest, or raise `NotVerifiable`."""
-    name, definition = checksum_address(feed.address), feed.definition
+    name = checksum_address(feed.address)
+    definition = feed.definition
     if feed.latest is None:
         raise NotVerifiable(f"{name} has no report yet: see `noria oracle explain {name}`")
     number = feed.latest.number if number is None else number
@@ -70,7 +71,8 @@ async def answer_report(access: RpcAccess, number: int) -> PostedReport:
     if (found := await find_event(access, Answered, number, oldest=origin.block_number)) is None:
         raise Unanswered(f"request {number} has no answer: see `noria oracle explain {number}`")
     event, log = found
-    subject, source = f"answer {number}", await _source(access, asked.source)
+    subject = f"answer {number}"
+    source = await _source(access, asked.source)
     report = _counted(subject, report_in_call("answer", await transaction_input(access, log)), event)
     question = request_question(access.chain_id, number, asked.requester, asked.source, asked.args)
     eligible = await _members(access, event.panel)

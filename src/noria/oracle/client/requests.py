@@ -49,7 +49,8 @@ def request_number(sent: TransactionResult) -> int:
 
 async def await_answer(account: OracleAccount, sent: TransactionResult, timeout_seconds: float) -> Answered:
     """Wait for the answer to a transaction's request, or raise `Unanswered`."""
-    access, number = account.access, request_number(sent)
+    access = account.access
+    number = request_number(sent)
     account.report(f"request {number}: waiting up to {timeout_seconds:g} s for the panel")
     outcome = f"is still open after {timeout_seconds:g} s"
     with suppress(TimeoutError):

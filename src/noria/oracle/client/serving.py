@@ -48,17 +48,25 @@ class FeedSigner:
         accepts_zero: bool = False,
         force: bool = False,
     ) -> None:
-        self._accepts_old_pages, self._accepts_zero, self._force = accepts_old_pages, accepts_zero, force
+        self._accepts_old_pages = accepts_old_pages
+        self._accepts_zero = accepts_zero
+        self._force = force
         self._doubts: set[str] = set()
-        self._account, self._feed, self._source = account, feed, source
-        self._args, self._fetch, self._sandbox = args, fetch, sandbox
+        self._account = account
+        self._feed = feed
+        self._source = source
+        self._args = args
+        self._fetch = fetch
+        self._sandbox = sandbox
 
     async def run(self) -> NoReturn:
         """Repeat `step` until cancelled, through any outage of the API or the node."""
-        loop, report = asyncio.get_running_loop(), self._account.report
+        loop = asyncio.get_running_loop()
+        report = self._account.report
         warned: dict[type[Exception], float] = {}
         while True:
-            started, pause = loop.time(), self._feed.terms.every
+            started = loop.time()
+            pause = self._feed.terms.every
             try:
                 posted = await self.step()
             except (OracleError, ChainAccessError, CannotObserve, WalletError) as error:
@@ -76,14 +84,16 @@ class FeedSigner:
 
     async def step(self) -> Reported | None:
         """Read the source once, and post its value if a report is due."""
-        access, terms = self._account.access, self._feed.terms
+        access = self._account.access
+        terms = self._feed.terms
         if (state := await read_feed(access, self._feed.address)) is None:
             raise UnknownFeed("the node does not know the feed: it is behind, or its chain was reset")
         # The time comes first. However long the rest takes, the value is then no older than it claims.
         signed_time = await signing_time(access, self._account.report)
         value, doubts = await self._read()
         # A heartbeat that would pass before the next reading is due now.
-        last, next_time = state.latest, signed_time + terms.every
+        last = state.latest
+        next_time = signed_time + terms.every
         is_due = not last or (
             signed_time > last.time and terms.is_due(next_time, value, last.time, last.value)
         )

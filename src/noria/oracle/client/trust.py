@@ -36,7 +36,8 @@ class Seats:
 async def survey_seats(access: ChainAccess) -> Seats:
     """Count the seats. Many new ones at once are the only visible sign of an attack on the draw."""
     term = (await read_calendar(access)).term((await access.head()).timestamp)
-    current, upcoming = await read_seats(access), await read_seats(access, upcoming=True)
+    current = await read_seats(access)
+    upcoming = await read_seats(access, upcoming=True)
     return Seats(
         count=len(current),
         new=sum(seat.since_term >= term for seat in current),
@@ -57,7 +58,8 @@ async def require_panel(access: ChainAccess) -> Panel:
             "with --oracle (`noria network up --oracle`), test requests on `noria dev --oracle`, "
             "or sign a feed yourself with --signer me"
         )
-    calendar, now = await read_calendar(access), (await access.head()).timestamp
+    calendar = await read_calendar(access)
+    now = (await access.head()).timestamp
     draw = calendar.term_start(calendar.term(now) + (count < PANEL_MIN)) + calendar.epoch_seconds
     remedy = f"try again in {draw - now:,} s" if draw > now else "try again when one of them has drawn it"
     raise NoPanel(f"this chain has {max(count, upcoming)} reporters, but no panel yet: {remedy}")

@@ -81,7 +81,8 @@ async def verify_report(
     if source.computation is not None:
         return await _verify_computation(access, posted, source, sandbox)
     simulated = (await access.ask("noria_parameters", kind=_Chain)).simulatedEnclaves
-    slots, time = asyncio.Semaphore(RECORDS_AT_ONCE), posted.report.time
+    slots = asyncio.Semaphore(RECORDS_AT_ONCE)
+    time = posted.report.time
 
     async def check(signer: Address, signed: SignedObservation) -> CheckedObservation:
         miner = await read_miner_of(access, signer) or signer
@@ -121,7 +122,8 @@ async def _verify_computation(
 ) -> Verification:
     """Check every signer with one run. The record follows from the request, so nobody has to keep it."""
     reading = await observe_computation(source, posted.args, sandbox)
-    detail, checked = f"a new run gives {_show(source, reading)}", []
+    detail = f"a new run gives {_show(source, reading)}"
+    checked = []
     for signer, signed in zip(posted.signers, posted.report.observations, strict=True):
         miner = await read_miner_of(access, signer) or signer
         if signed.value == reading.value:

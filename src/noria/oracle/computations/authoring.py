@@ -116,8 +116,10 @@ def _signature(function: ast.FunctionDef) -> tuple[dict[str, str], str] | None:
 
 
 def _abi_type(annotation: ast.expr | None) -> str:
-    text, suffix = "" if annotation is None else ast.unparse(annotation).replace("'", ""), ""
+    text = "" if annotation is None else ast.unparse(annotation).replace("'", "")
+    suffix = ""
     text = text.replace("typing.List[", "List[")
     while text.startswith(("list[", "List[")) and text.endswith("]"):
-        text, suffix = text[5:-1], suffix + "[]"
+        text = text[5:-1]
+        suffix = suffix + "[]"
     return _TYPES[text] + suffix if text in _TYPES else ""

@@ -26,8 +26,11 @@ class Computations:
     def __init__(
         self, sandbox: FunctionSandbox, pinned: Sequence[bytes], listed: Sequence[ProgramId]
     ) -> None:
-        self._sandbox, self._served, self._listed = sandbox, {*pinned, *listed}, listed
-        self._turn, self._source_turns = asyncio.Lock(), WeakValueDictionary[bytes, asyncio.Lock]()
+        self._sandbox = sandbox
+        self._served = {*pinned, *listed}
+        self._listed = listed
+        self._turn = asyncio.Lock()
+        self._source_turns = WeakValueDictionary[bytes, asyncio.Lock]()
         self._runs: dict[tuple[bytes, bytes], tuple[float, asyncio.Task[Reading | CannotObserve]]] = {}
 
     async def observe(self, source: SourceDocument, data: bytes) -> Reading:
@@ -35,7 +38,8 @@ class Computations:
         assert source.computation is not None
         if source.computation.program not in (None, *self._served):
             raise Declined("the chain's specification does not list the source's program")
-        key, now = (source.name, data), asyncio.get_running_loop().time()
+        key = (source.name, data)
+        now = asyncio.get_running_loop().time()
         self._runs = {
             each: (start, run)
             for each, (start, run) in self._runs.items()

@@ -42,7 +42,8 @@ class Result:
 
 async def compute(computation: Computation, data: bytes, fuel: int, sandbox: FunctionSandbox) -> Result:
     """Run a computation on any input, or raise `CannotObserve`."""
-    record, answer = data, None
+    record = data
+    answer = None
     if computation.function is not None:
         record = function_record(computation, data)
     elif computation.runtime == "model":
@@ -89,7 +90,9 @@ def function_record(computation: Computation, data: bytes) -> bytes:
 
 def _empty_answer(computation: Computation, data: bytes, sandbox: FunctionSandbox) -> Answer:
     assert computation.program is not None
-    model, text, system = sandbox.model(computation.program), data.decode(), computation.system
+    model = sandbox.model(computation.program)
+    text = data.decode()
+    system = computation.system
     if model.has_chat:
         prompt = model.chat_prompt([*([("system", system)] if system else ()), ("user", text)])
     else:
@@ -112,7 +115,8 @@ def _returned(output: bytes) -> tuple[bytes | str, str]:
     if len(output) > OUTPUT_BYTES_MAX:
         return BAD_RESULT, "the result is too long"
     start = len(OUTPUT_MAGIC) + 1
-    head, body = output[:start], output[start:]
+    head = output[:start]
+    body = output[start:]
     with suppress(values.MalformedValue):
         if head == OUTPUT_MAGIC + b"X":
             raised = parse_raised(body)

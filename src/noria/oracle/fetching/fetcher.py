@@ -94,11 +94,14 @@ class Fetcher:
     ) -> None:
         self.enclave = enclave
         self._settings = settings or FetchSettings()
-        self._own_addresses, self._connect = own_addresses, connect
+        self._own_addresses = own_addresses
+        self._connect = connect
         self._timeout_seconds = timeout_seconds
         self._trust = {roots: _core.TlsTrust(roots) for roots in {b"", self._settings.roots}}
-        self._resolver, self._kept = Resolver(lookup), KeptConnections()
-        self._rate, self._pauses = RateLimit(rate), Pauses()
+        self._resolver = Resolver(lookup)
+        self._kept = KeptConnections()
+        self._rate = RateLimit(rate)
+        self._pauses = Pauses()
         self._unfinished = dict.fromkeys(Priority, 0)
         self._relay: EnclaveRelay | None = None
 
@@ -171,9 +174,11 @@ class Fetcher:
             raise FetchError("rate", "too many pages are being fetched: try again later")
         self._check_pauses(order)
         response = await self._in_enclave(order) or await self._on_kept(order) or await self._on_new(order)
-        status, seconds = response.status, response.retry_seconds
+        status = response.status
+        seconds = response.retry_seconds
         if asks_for_pause(status, seconds, response.content):
-            site, now = order.site, asyncio.get_running_loop().time()
+            site = order.site
+            now = asyncio.get_running_loop().time()
             self._pauses.pause(
                 site, order.request, priority, now, seconds, order.rank, is_ban=status == BANNED
             )
@@ -187,7 +192,8 @@ class Fetcher:
     # ------------------------------------------------------------ three ways to a response
 
     async def _in_enclave(self, order: _Order) -> Response | None:
-        enclave, target = self.enclave, order.target
+        enclave = self.enclave
+        target = order.target
         if enclave is None or not target.is_tls:
             return None
         if self._relay is None:
@@ -261,7 +267,8 @@ class Fetcher:
             raise failure.errors[0] from None
 
     async def _endpoints(self, order: _Order) -> list[_Endpoint]:
-        settings, host = self._settings, order.target.host
+        settings = self._settings
+        host = order.target.host
         if host in settings.hosts:
             return [settings.hosts[host]]
         # The final dot keeps the resolver from trying the machine's search domains.
@@ -280,7 +287,8 @@ class Fetcher:
         keys = (order.target.host, *endpoints)
         if self._settings.trusted or self._rate.take(keys):
             return
-        clock, deadline = asyncio.get_running_loop().time, order.deadline
+        clock = asyncio.get_running_loop().time
+        deadline = order.deadline
         seconds_left = (deadline.when() or 0) - clock()
         deadline.reschedule(None)
         await self._rate.wait(keys, (order.priority, order.rank), self._timeout_seconds)

@@ -39,7 +39,8 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Note the end of the stream."""
-        self._has_ended, self._is_broken = True, exc is not None
+        self._has_ended = True
+        self._is_broken = exc is not None
         self._changed.set()
 
     @property

@@ -76,7 +76,9 @@ class EnclaveRelay:
         self, enclave: PageEnclave, link: Link, host: str, request: bytes, roots: bytes, priority: Priority
     ) -> Response | None:
         """Return a response with evidence, or None if the enclave fails. A bad page raises `FetchError`."""
-        verified, port, clock = enclave.verified, enclave.port, int(time.time())
+        verified = enclave.verified
+        port = enclave.port
+        clock = int(time.time())
         if verified is None or not self.is_ready(enclave, priority):
             return None
         slot = self._free[priority].pop()

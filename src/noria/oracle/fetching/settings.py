@@ -114,7 +114,8 @@ def _proxy(text: str) -> Proxy:
 
 
 def _mapping(name: str, place: str) -> tuple[str, tuple[str, int]]:
-    host, authority = name.strip().lower().removesuffix("."), split_authority(place.strip(), 443)
+    host = name.strip().lower().removesuffix(".")
+    authority = split_authority(place.strip(), 443)
     if is_public_name(host) and authority is not None:
         with suppress(ValueError):
             return host, (str(ip_address(authority[0])), authority[1])

@@ -60,7 +60,8 @@ def topic_of(kind: type[OracleEvent]) -> Hash32:
 
 def decode_event(log: EventLog) -> OracleEvent | None:
     """Decode a log entry; return None if it is not a well-formed `OracleEvent` of the hub."""
-    event, fields = OracleHub.event(log), OracleHub.decode_log(log)
+    event = OracleHub.event(log)
+    fields = OracleHub.decode_log(log)
     if event is None or fields is None or event.name not in _RECORDS:
         return None
     return _RECORDS[event.name](*fields.values())

@@ -169,7 +169,8 @@ async def read_panel(access: ChainAccess, number: int | None = None) -> Panel | 
 
 async def read_valid_panels(access: ChainAccess) -> list[Panel]:
     """Return the panels whose reports count at the head's time, newest first."""
-    now, panel = (await access.head()).timestamp, await read_panel(access)
+    now = (await access.head()).timestamp
+    panel = await read_panel(access)
     panels: list[Panel] = []
     while panel and now < panel.valid_until and len(panels) < _VALID_PANELS_MAX:
         panels.append(panel)
@@ -268,7 +269,8 @@ async def _request(access: ChainAccess, number: int, parameters: OracleParameter
     if not (head := record["head"]):
         return None
     gas, time, block = _unpack(head, 24, 32, 40)
-    requester, expires = head.to_bytes(32)[:20], block + parameters.ask_blocks
+    requester = head.to_bytes(32)[:20]
+    expires = block + parameters.ask_blocks
     return Request(number, requester, record["question"], block, time, gas, expires, record["money"] % 2**96)
 
 

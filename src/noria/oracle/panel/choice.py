@@ -43,5 +43,6 @@ def fair_report(
             break
         trial = {signer: observed[signer] for signer in (other, *chosen[:-1])}
         if (fairer := build_report(time, panel.number, panel.signers, trial, spread)) is not None:
-            report, chosen = fairer, list(trial)
+            report = fairer
+            chosen = list(trial)
     return report

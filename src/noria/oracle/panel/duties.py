@@ -57,8 +57,11 @@ class Duties:
         inbox: Inbox,
         problems: Problems,
     ) -> None:
-        self._access, self._miner, self._witness = access, miner, witness
-        self._inbox, self._problems = inbox, problems
+        self._access = access
+        self._miner = miner
+        self._witness = witness
+        self._inbox = inbox
+        self._problems = problems
         self._due_seconds: dict[bytes, float] = {}
         self._sending: set[bytes] = set()
         self._first_uncollected = 1
@@ -71,9 +74,11 @@ class Duties:
         seats, upcoming = await views.read_seat_counts(self._access)
         duties = [duty async for duty in self._seat_duties(hub, signer, upcoming, renews)]
         duties += [duty async for duty in self._open(hub, seats)]
-        now, half_epoch = asyncio.get_running_loop().time(), hub.calendar.epoch_seconds / 2
+        now = asyncio.get_running_loop().time()
+        half_epoch = hub.calendar.epoch_seconds / 2
         window = min(half_epoch, DELAY_SECONDS_PER_SEAT * seats)
-        earlier, self._due_seconds = self._due_seconds, {}
+        earlier = self._due_seconds
+        self._due_seconds = {}
         for duty in duties:
             is_accusation = duty.name == "accuse"
             share = int.from_bytes(keccak256(signer.address + hub.head.hash + duty.data), "big") / 2**256
@@ -93,7 +98,9 @@ class Duties:
     async def _seat_duties(
         self, hub: HubState, signer: Signer, upcoming: int, renews: bool
     ) -> AsyncIterator[_Duty]:
-        access, calendar, time = self._access, hub.calendar, hub.head.timestamp
+        access = self._access
+        calendar = hub.calendar
+        time = hub.head.timestamp
         if (renewed := await views.read_renewed_term(access, signer.address)) is None:
             return
         seat = await views.read_seat(access, self._miner.address) if renews and renewed < hub.term else None
@@ -109,7 +116,9 @@ class Duties:
                 yield _Duty("lapse", calls.lapse_call(miner), REPORTER_REGISTRY)
 
     async def _open(self, hub: HubState, seats: int) -> AsyncIterator[_Duty]:
-        access, calendar, time = self._access, hub.calendar, hub.head.timestamp
+        access = self._access
+        calendar = hub.calendar
+        time = hub.head.timestamp
         newest = hub.panels[0] if hub.panels else await views.read_panel(access)
         if seats >= PANEL_MIN and calendar.allows_draw(time):
             if newest is None or newest.term < hub.term:

@@ -52,7 +52,8 @@ class SigningGuard:
 
     def sign(self, key: PrivateKey, observation: Observation, text: bytes = b"") -> Statement:
         """Sign an observation, or return the earlier one for its question and time. Raise `UnsafeToSign`."""
-        question, time = observation.question, observation.time
+        question = observation.question
+        time = observation.time
         with self._storage.use() as database:
             if (earlier := _find(database, (question, time))) is not None:
                 return earlier

@@ -55,7 +55,8 @@ class Links:
     """
 
     def __init__(self, access: ChainAccess, transport: TransportProtocol) -> None:
-        self._access, self._transport = access, transport
+        self._access = access
+        self._transport = transport
         self._links: dict[Address, _Link] = {}
         self.protocol = oracle_protocol(access.genesis_root).name
         self.local: Handler | None = None
@@ -64,7 +65,8 @@ class Links:
         self, signer: Address, request: OracleRequest, timeout_seconds: float = REQUEST_SECONDS
     ) -> bytes:
         """Return a reporter's response, or raise `NoAnswer`."""
-        data, link = encode_request(request), self._link(signer)
+        data = encode_request(request)
+        link = self._link(signer)
         try:
             async with asyncio.timeout(timeout_seconds):
                 with suppress(PeerNotConnected):
@@ -105,7 +107,8 @@ class Links:
 
     async def connect(self, signer: Address) -> None:
         """Look a reporter up and try to connect to it."""
-        link, transport = self._link(signer), self._transport
+        link = self._link(signer)
+        transport = self._transport
         async with link.lock:
             now = asyncio.get_running_loop().time()
             if now < link.next_dial:

@@ -41,7 +41,8 @@ class Statement:
         """Decode a statement without checking its signature, or raise `MalformedOracleMessage`."""
         if not OBSERVATION_BYTES <= len(data) <= OBSERVATION_BYTES + TEXT_BYTES_MAX:
             raise MalformedOracleMessage(f"an observation cannot have {len(data)} bytes")
-        signed, text = SignedObservation.decode(data[:OBSERVATION_BYTES]), data[OBSERVATION_BYTES:]
+        signed = SignedObservation.decode(data[:OBSERVATION_BYTES])
+        text = data[OBSERVATION_BYTES:]
         value = signed.value
         if value != text_value(text) and not (value == error_value(text) if text else is_number(value)):
             raise MalformedOracleMessage("the value is neither a number nor the hash of its text")

@@ -39,7 +39,10 @@ class Poster:
     """
 
     def __init__(self, access: ChainAccess, links: Links, records: RecordStore, problems: Problems) -> None:
-        self._access, self._links, self._records, self._problems = access, links, records, problems
+        self._access = access
+        self._links = links
+        self._records = records
+        self._problems = problems
         self._tasks = BackgroundTasks("oracle reports")
         self.posted = 0
 
@@ -72,7 +75,8 @@ class Poster:
             data = calls.answer_call(subject.id, report, text)
             gas = calls.answer_gas_limit(report, subject.callback_gas)
         else:
-            data, gas = calls.report_call(subject.address, report), calls.report_gas_limit(report)
+            data = calls.report_call(subject.address, report)
+            gas = calls.report_gas_limit(report)
         try:
             if not covers_report(subject, panel.quorum, text, (await self._access.head()).base_fee):
                 self._problems.add(

@@ -44,7 +44,8 @@ class RecordStore:
     """
 
     def __init__(self, path: Path, quota_bytes: int, clock: Callable[[], float]) -> None:
-        self._quota_bytes, self._clock = quota_bytes, clock
+        self._quota_bytes = quota_bytes
+        self._clock = clock
         self._storage = Storage(path, _SCHEMA, "NORMAL")
 
     def add(self, record: bytes, *, of_request: bool) -> None:

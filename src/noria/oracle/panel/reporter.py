@@ -83,20 +83,27 @@ class Reporter:
         is_behind: Callable[[], bool],
         lacking: Callable[[], Awaitable[str | None]],
     ) -> None:
-        self._access, self._transport, self._sender = access, transport, sender
-        self._clock, self._is_behind, self._lacking = clock, is_behind, lacking
+        self._access = access
+        self._transport = transport
+        self._sender = sender
+        self._clock = clock
+        self._is_behind = is_behind
+        self._lacking = lacking
         self._problems = Problems()
-        self.links, self.seat = Links(access, transport), SeatKeeper(access, account, sender)
+        self.links = Links(access, transport)
+        self.seat = SeatKeeper(access, account, sender)
         self._witness = Witness(access, observe, guard, records, clock, self._problems)
         self._poster = Poster(access, self.links, records, self._problems)
         self._state: HubState | None = None
         self._waiting: str | None = SYNCING
-        self._is_registered, self._moved_until = False, 0.0
+        self._is_registered = False
+        self._moved_until = 0.0
         self._kept: set[EventLog] = set()
 
     def status(self) -> dict[str, Any]:
         """Return the reporter's state for the RPC."""
-        state, signer = self._state, self.seat.signer
+        state = self._state
+        signer = self.seat.signer
         return {
             "miner": checksum_address(self._sender.address),
             "signer": signer and checksum_address(signer.address),
@@ -112,7 +119,8 @@ class Reporter:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        hub, links = HubFollower(await self._next_state()), self.links
+        hub = HubFollower(await self._next_state())
+        links = self.links
         rounds = Rounds(hub, links, self._witness, self._poster, self._signer, self._clock)
         duties = Duties(self._access, self._sender, self._witness, rounds.inbox, self._problems)
         links.local = PanelServer(self._access.genesis_root, hub, links, rounds, self._witness).answer
@@ -143,7 +151,8 @@ class Reporter:
         return self.seat.signer if self._is_registered and not self._waiting else None
 
     async def _next_state(self) -> HubState:
-        access, last = self._access, self._state
+        access = self._access
+        last = self._state
         while True:
             with self._surviving("chain"):
                 head = await access.wait_head(last.head.number if last else -1, POLL_SECONDS)
@@ -157,13 +166,15 @@ class Reporter:
                 elif reason := await self._other_node():
                     self._waiting = reason
                 else:
-                    self._state, self._waiting = await read_hub(access, head, last), None
+                    self._state = await read_hub(access, head, last)
+                    self._waiting = None
                     return self._state
             await asyncio.sleep(POLL_SECONDS)
 
     async def _other_node(self) -> str | None:
         """Return why another node may be signing: each one with the account's key has the signer's, too."""
-        contact, now = await self._access.contact(self._sender.address), asyncio.get_running_loop().time()
+        contact = await self._access.contact(self._sender.address)
+        now = asyncio.get_running_loop().time()
         self._is_registered = contact is not None
         if contact is not None and contact.peer != self._transport.peer_id:
             self._moved_until = now + MOVE_SECONDS
@@ -183,7 +194,8 @@ class Reporter:
     async def _keep_records(self, state: HubState) -> None:
         if not state.feeds or self.seat.signer is None or self.seat.signer.address not in state.signers:
             return
-        questions, last = {feed.address: feed.question for feed in state.feeds}, state.head.number
+        questions = {feed.address: feed.question for feed in state.feeds}
+        last = state.head.number
         topics = [[topic_of(Reported)], [address_topic(feed) for feed in questions]]
         logs = await self._access.logs([ORACLE_HUB], topics, max(0, last - REPORT_BLOCKS), last)
         for log in logs:

@@ -63,8 +63,12 @@ class Rounds:
         signer: Callable[[], Signer | None],
         clock: Callable[[], float],
     ) -> None:
-        self._hub, self._links, self._witness, self._poster = hub, links, witness, poster
-        self._signer, self._clock = signer, clock
+        self._hub = hub
+        self._links = links
+        self._witness = witness
+        self._poster = poster
+        self._signer = signer
+        self._clock = clock
         self._rounds: dict[RoundKey, _Round] = {}
         self._tasks = BackgroundTasks("oracle rounds")
         self._connected_panel = 0
@@ -99,7 +103,8 @@ class Rounds:
                     task.cancel()
 
     def _start_rounds(self, now: float) -> None:
-        state, signer = self._hub.state, self._signer()
+        state = self._hub.state
+        signer = self._signer()
         panel = next(iter(state.panels), None)
         if signer is None or panel is None or signer.address not in panel.signers or now >= panel.valid_until:
             return
@@ -142,7 +147,8 @@ class Rounds:
 
     def _expects_report(self, this: _Round) -> bool:
         """Judge by the member's own value and the chain, because a collector could say anything."""
-        own, plan = this.own, this.plan
+        own = this.own
+        plan = this.plan
         return own is not None and any(
             self._is_due(subject, plan.time, own.signed.value) for subject in self._subjects(plan)
         )
@@ -151,7 +157,8 @@ class Rounds:
 
     async def _collect(self, this: _Round) -> None:
         """Post what is due, at most once for each feed or request, if a quorum turns to this member."""
-        plan, signers = this.plan, this.panel.signers
+        plan = this.plan
+        signers = this.panel.signers
         await self._gather(this, lambda found: len(found) >= this.panel.quorum, None)
         await self._gather(this, lambda found: len(found) == len(signers), GRACE_SECONDS)
         await self._gather(this, lambda found: self._overlooked(this) <= found.keys(), PATIENT_SECONDS)
@@ -199,7 +206,8 @@ class Rounds:
 
     def _subjects(self, plan: RoundPlan) -> list[FeedState | Request]:
         """Return the open request or the served feeds for which the round's observations count."""
-        state, (question, time) = self._hub.state, plan.key
+        state = self._hub.state
+        question, time = plan.key
         if (request := state.requests.get(question)) is not None:
             return [request] if time - request.time in TRY_DELAYS_SECONDS else []
         return [feed for feed in state.feeds_of.get(question, ()) if time % feed.terms.every == 0]

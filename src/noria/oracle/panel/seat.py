@@ -45,11 +45,16 @@ class SeatKeeper:
     """
 
     def __init__(self, access: ParentAccess, account: PrivateKey, sender: TransactionSender) -> None:
-        self._access, self._account, self._sender = access, account, sender
+        self._access = access
+        self._account = account
+        self._sender = sender
         self._miner = account.address
-        self._next_top_up, self._claimed_term = 0, -1
+        self._next_top_up = 0
+        self._claimed_term = -1
         self.signer: Signer | None = None
-        self.state, self.reason, self.missing = "waiting", "reading the seat", Wei(0)
+        self.state = "waiting"
+        self.reason = "reading the seat"
+        self.missing = Wei(0)
         self.unfit: str | None = None
 
     async def step(self, hub: HubState) -> None:
@@ -75,7 +80,8 @@ class SeatKeeper:
             await self._enlist()
 
     async def _enlist_first(self, hub: HubState) -> None:
-        self.signer, self.state = None, "waiting"
+        self.signer = None
+        self.state = "waiting"
         bond = hub.parameters.reporter_bond_wei
         if await read_miner_terms(self._access, self._miner) is None:
             self.reason = "waiting until the miner is registered"
@@ -118,7 +124,8 @@ class SeatKeeper:
 
     async def _wind_up(self, former: PrivateKey, hub: HubState) -> None:
         """Claim the miner's credit, and return to it the money of its former signer."""
-        self.signer, self.state = None, "left"
+        self.signer = None
+        self.state = "left"
         self.reason = "the seat's bond was withdrawn or forfeited: `noria miner oracle join` takes a new seat"
         await self._claim(self._sender, hub)
         signer = Signer(former, parent_sender(self._access, former))
@@ -131,12 +138,11 @@ class SeatKeeper:
         panel = next(iter(hub.panels), None)
         state = "enlisted"
         if seat.free_term:
-            state, reason = (
-                "leaving",
-                f"retired; the bond comes back {term_begins(hub.calendar, seat.free_term)}",
-            )
+            state = "leaving"
+            reason = f"retired; the bond comes back {term_begins(hub.calendar, seat.free_term)}"
         elif panel is not None and seat.signer in panel.signers:
-            state, reason = "member", f"member of panel {panel.number}, one of {len(panel.signers)}"
+            state = "member"
+            reason = f"member of panel {panel.number}, one of {len(panel.signers)}"
         elif seat.is_idle:
             reason = "the seat was dropped, because it was silent or not renewed; enlisting again"
             if await read_eligible_price(self._access, self._miner) is None:
@@ -154,8 +160,10 @@ class SeatKeeper:
         else:
             reason = "waiting for the draw, which comes in the second epoch of a term"
         if self.unfit and not seat.free_term:
-            state, reason = "waiting" if seat.is_idle else state, f"the seat is not renewed: {self.unfit}"
-        self.state, self.reason = state, reason
+            state = "waiting" if seat.is_idle else state
+            reason = f"the seat is not renewed: {self.unfit}"
+        self.state = state
+        self.reason = reason
 
 
 def term_begins(calendar: Calendar, term: int) -> str:

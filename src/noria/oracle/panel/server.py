@@ -39,9 +39,13 @@ class PanelServer:
     def __init__(
         self, genesis_root: Hash32, hub: HubFollower, links: Links, rounds: Rounds, witness: Witness
     ) -> None:
-        self._genesis_root, self._hub, self._links = genesis_root, hub, links
-        self._rounds, self._witness = rounds, witness
-        self._submissions, self._queries = RateLimit(SUBMISSIONS), RateLimit(QUERIES)
+        self._genesis_root = genesis_root
+        self._hub = hub
+        self._links = links
+        self._rounds = rounds
+        self._witness = witness
+        self._submissions = RateLimit(SUBMISSIONS)
+        self._queries = RateLimit(QUERIES)
         # Queries use one thread, so that they cannot hold up the reporter's own signatures.
         self._disk = asyncio.Lock()
 
@@ -64,7 +68,8 @@ class PanelServer:
             raise Refusal("it cannot read its files") from None
 
     async def _take(self, message: Submit, peer: PeerId) -> None:
-        key, statement = (message.question, message.time), Statement.decode(message.statement)
+        key = (message.question, message.time)
+        statement = Statement.decode(message.statement)
         signer = statement.signed.signer(self._genesis_root, *key)
         if signer not in self._hub.state.signers:
             raise Refusal("the signer is not a member of the panel")

@@ -56,7 +56,8 @@ def key_of(account: PrivateKey, genesis_root: Hash32, signer: Address) -> Privat
 
 async def enlistment(access: ChainAccess, account: PrivateKey) -> tuple[bytes, int]:
     """Return the call to the registry that gets a miner a seat, and the wei to send with it."""
-    root, miner = access.genesis_root, account.address
+    root = access.genesis_root
+    miner = account.address
     seat = await read_seat(access, miner)
     if seat is not None:
         return enlist_call(root, miner, key_of(account, root, seat.signer)), 0

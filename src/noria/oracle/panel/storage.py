@@ -27,7 +27,8 @@ class Storage:
             with transaction(database):
                 run_script(database, schema)
 
-        self._path, self._lock = path, threading.Lock()
+        self._path = path
+        self._lock = threading.Lock()
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             self._connection = open_database(path, synchronous=synchronous, prepare=prepare)

@@ -38,7 +38,8 @@ class PanelView:
         reporter: Reporter | None,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._access, self._clock = access, clock
+        self._access = access
+        self._clock = clock
         self._links = Links(access, transport) if reporter is None else reporter.links
         self._queries = asyncio.Semaphore(QUERIES_AT_ONCE)
 
@@ -114,7 +115,8 @@ class PanelView:
         newest = await read_panel(self._access)
         if newest is None:
             return []
-        low, high = newest.number if newest.drawn_at <= seconds else 1, newest.number
+        low = newest.number if newest.drawn_at <= seconds else 1
+        high = newest.number
         while low < high:
             middle = (low + high + 1) // 2
             panel = await read_panel(self._access, middle)

@@ -59,8 +59,13 @@ class Witness:
         clock: Callable[[], float],
         problems: Problems,
     ) -> None:
-        self._access, self._observe, self._clock, self._problems = access, observe, clock, problems
-        self.guard, self.records, self.signed = guard, records, 0
+        self._access = access
+        self._observe = observe
+        self._clock = clock
+        self._problems = problems
+        self.guard = guard
+        self.records = records
+        self.signed = 0
         self._requests = asyncio.Semaphore(REQUESTS_AT_ONCE)
         self._sources: dict[Hash32, SourceDocument] = {}
         self._reasons: dict[RoundKey, str] = {}

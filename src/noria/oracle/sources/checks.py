@@ -91,7 +91,8 @@ def explain_error(source: SourceDocument, reading: Reading) -> str:
     reason = (reading.error or b"").decode()
     if source.function or source.computation or reason == BAD_ARGUMENTS:
         return f"{reason}: {reading.detail}"
-    problems, selected = _explained_problems(source, reading), selections(source, reading)
+    problems = _explained_problems(source, reading)
+    selected = selections(source, reading)
     causes = [f"page {number}: {problem}" for number, problem in enumerate(problems, 1) if problem]
     if source.returns == "number":
         causes += _disagreement(selected)
@@ -167,7 +168,8 @@ def _wrong_selection(title: str, one: Selection) -> Iterator[str]:
     context = " ".join([unquote(one.url.split("/", 3)[-1]), *map(str, one.steps), *labels])
     # The unit is the last currency in a title such as "Ether in dollars" or "ETH/USD".
     if unit := re.search(r"(?:\bin |[-/])([^-/]+)$", title):
-        wanted, of_asset = _currencies(unit[1]), _currencies(title[: unit.start()])
+        wanted = _currencies(unit[1])
+        of_asset = _currencies(title[: unit.start()])
         seen = _currencies(key) - of_asset or _currencies(context)
         if wanted and not wanted & seen and (others := seen - of_asset):
             yield f"seems to be in {min(others)}, but the title says {min(wanted)}: check the pair"
@@ -186,7 +188,8 @@ def _currencies(text: str) -> set[str]:
 def _disagreement(selected: list[Selection]) -> Iterator[str]:
     ordered = sorted(selected, key=lambda one: exact_number(one.value))
     if len(ordered) > 1:
-        low, high = ordered[0], ordered[-1]
+        low = ordered[0]
+        high = ordered[-1]
         if cause := _difference(exact_number(low.value), exact_number(high.value), DISAGREEMENT_MAX):
             yield (f"page {low.number} has {low.value} and page {high.number} has {high.value}; {cause}")
 

@@ -55,9 +55,11 @@ def _define(name: str, value: object, defined: dict[str, object]) -> Iterator[st
 
 
 def _import(name: str, value: object) -> str | None:
-    module, member = getattr(value, "__module__", None) or "", getattr(value, "__name__", "")
+    module = getattr(value, "__module__", None) or ""
+    member = getattr(value, "__name__", "")
     if isinstance(value, ModuleType):
-        module, statement = member, f"import {member}"
+        module = member
+        statement = f"import {member}"
     elif member and getattr(sys.modules.get(module), member, None) is value:
         statement = f"from {module} import {member}"
     else:

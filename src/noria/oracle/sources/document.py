@@ -166,7 +166,8 @@ class SourceDocument:
 
     def urls(self, args: bytes, time: int) -> tuple[str, ...]:
         """Return the URLs for the round at `time`, in Unix seconds, or raise `InvalidArguments`."""
-        given, needed = decode_arguments(args), self.url_arguments
+        given = decode_arguments(args)
+        needed = self.url_arguments
         if missing := [name for name in needed if name not in given]:
             raise InvalidArguments(f"the argument {missing[0]} is missing: add {missing[0]}=VALUE")
         if self.function is None and (unknown := [name for name in given if name not in needed]):
@@ -264,7 +265,8 @@ def _computation(fields: Mapping[str, Any], code: bytes | None) -> Computation:
 def _abi(fields: Mapping[str, Any]) -> tuple[tuple[str, ...], str | None]:
     if "inputs" not in fields and "output" not in fields:
         return (), None
-    inputs, output = fields.get("inputs"), _text(fields, "output")
+    inputs = fields.get("inputs")
+    output = _text(fields, "output")
     if not (
         isinstance(inputs, list)
         and all(type(one) is str and re.fullmatch(f"{_ABI_TYPE} {NAME.pattern}", one) for one in inputs)
@@ -305,7 +307,8 @@ def _page(fields: object, has_function: bool) -> PageRule:
     if not isinstance(fields, dict):
         raise InvalidSource('write it as {"url": …, "path": …}')
     _check_fields(fields, ("url", "path", "headers", "method", "body"))
-    url, headers = _text(fields, "url"), fields.get("headers", {})
+    url = _text(fields, "url")
+    headers = fields.get("headers", {})
     check_template(url, trusted=True)
     if not isinstance(headers, dict) or any(type(value) is not str for value in headers.values()):
         raise InvalidSource('"headers" must map names to texts, as in {"accept": "application/json"}')
@@ -339,13 +342,15 @@ def _body(fields: Mapping[str, Any]) -> str | None:
 def _terms(fields: Mapping[str, Any], pages: int) -> SourceTerms:
     returns = _text(fields, "returns")
     if returns == "number":
-        kind, decimals = Kind.NUMBER, _integer(fields, "decimals", 0, DECIMALS_MAX)
+        kind = Kind.NUMBER
+        decimals = _integer(fields, "decimals", 0, DECIMALS_MAX)
     elif returns != "text":
         raise InvalidSource(f'"returns" must be "number" or "text", not {show_leaf(returns)}')
     elif fields.get("decimals", 0) != 0:
         raise InvalidSource('a text has no "decimals": remove them, or return a number')
     else:
-        kind, decimals = Kind.TEXT, 0
+        kind = Kind.TEXT
+        decimals = 0
     fuel = _integer(fields, "fuel", 1, FUEL_MAX, default=FUEL_MAX) if "function" in fields else 0
     return _priced(fields, kind, pages, decimals, fuel)
 

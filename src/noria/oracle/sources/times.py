@@ -73,7 +73,8 @@ def _in_row(nested: Sequence[Any], steps: Steps, depth: int, now: int) -> Iterat
         return
     else:
         columns = [index for index in range(len(row)) if index != int(steps[depth]) % len(row)]
-    series, place = [row], 0
+    series = [row]
+    place = 0
     if depth and isinstance(nested[depth - 1], list):
         series, place = _around(nested[depth - 1], int(steps[depth - 1]))
     found = []

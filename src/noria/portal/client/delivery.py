@@ -110,8 +110,11 @@ class _Delivery:
     def __init__(
         self, session: Session, id: Hash32, gas: int | None, forced: bool, allow_loss: bool, take: str | None
     ) -> None:
-        self._session, self._id, self._gas = session, id, gas
-        self._is_forcing, self._allow_loss = forced, allow_loss
+        self._session = session
+        self._id = id
+        self._gas = gas
+        self._is_forcing = forced
+        self._allow_loss = allow_loss
         self._take = take
         self._too_heavy: set[Action] = set()
         """The calls on the child that use too much state."""
@@ -125,7 +128,8 @@ class _Delivery:
         """Whether the operator's courier may still take the next step first."""
 
     async def advance(self, follower: Follower) -> Status | Wait | None:
-        session, child = self._session, self._session.child.number
+        session = self._session
+        child = self._session.child.number
         async with ChildExecution(session.replica.engine) as chain:
             self.status = status = await locate(
                 self._id, {MAIN: session.access, child: ExecutionAccess(chain)}
@@ -169,7 +173,9 @@ class _Delivery:
 
     async def lighten(self) -> None:
         """Find another way after a call on the child has proved too heavy, or raise `ChildError`."""
-        session, status, action = self._session, self.status, self._last_action
+        session = self._session
+        status = self.status
+        action = self._last_action
         assert status is not None
         assert action is not None
         self._forced = None
@@ -231,7 +237,8 @@ class _Delivery:
 
     async def _await_inbox(self, status: Status) -> Wait | None:
         """Wait for the operator. If it is late or gone, force the delivery at once, behind the letter."""
-        session, history = self._session, self._session.history
+        session = self._session
+        history = self._session.history
         if (oldest := history.queued_at(history.inbox_taken)) is None:
             return Wait("waiting for the main chain", status.reason)
         deadline = force_end(history.terms, *oldest)
@@ -309,7 +316,8 @@ class _Delivery:
         return self._await_batch(status.action, "the call, or it is forced") or await self._force(status)
 
     async def _send_to_operator(self, status: Status) -> None:
-        session, data = self._session, portal_call(status, MAIN).data
+        session = self._session
+        data = portal_call(status, MAIN).data
         gas = await self._child_gas(status)
         async with reach_operator(session.child, session.replica.engine.chain_id) as operator:
             if status.action is not Action.EXPIRE:  # The clock of an idle child stands still.
@@ -325,7 +333,8 @@ class _Delivery:
             self._fail(f"the forced transaction reverted, and {cause or status.reason}")
         self._last_action = status.action
         self._deadlines["forced", status.action] = 0
-        data, gas = portal_call(status, MAIN).data, await self._child_gas(status)
+        data = portal_call(status, MAIN).data
+        gas = await self._child_gas(status)
         self._forced = (forcing.sign_forced(session, PORTAL, 0, data, gas), room)
         await forcing.enqueue(session, *self._forced)
         return None

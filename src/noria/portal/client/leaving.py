@@ -41,7 +41,9 @@ async def leave(session: Session, chosen: Sequence[Address] = (), *, allow_refus
 
     A token that would refuse the account on the main chain stays, unless `allow_refused` or the user agrees.
     """
-    account, problems, failed = session.key.address, [], set[bytes]()
+    account = session.key.address
+    problems = []
+    failed = set[bytes]()
 
     async def read() -> TokenHoldings:
         await session.replica.sync()

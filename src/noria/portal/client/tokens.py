@@ -59,7 +59,8 @@ _ANYBODY: Final = Address(b"\x5a" * 20)
 @asynccontextmanager
 async def sending_alone(session: Session, token: Address) -> AsyncIterator[None]:
     """Let `deposit` and `withdraw` see the transfer of a command that still runs, or was killed just now."""
-    access, account = session.access, session.key.address
+    access = session.access
+    account = session.key.address
     folder = child_folder(session.child.parent, session.child.number)
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / f"{account.hex()}-{token.hex()}.lock").open("a") as lock:
@@ -81,7 +82,9 @@ async def deposit(
     again: bool = False,
 ) -> Transfer:
     """Approve an `amount` such as ``"12.5"`` and put it into the child's inbox, or raise `ChildError`."""
-    main, child, account = session.access, session.child, session.key.address
+    main = session.access
+    child = session.child
+    account = session.key.address
     if not allow_contract and to == child_address(address):
         insist(
             session, f"{checksum_address(to)} is the token's own address on {child.label}, where it is lost"
@@ -99,7 +102,8 @@ async def deposit(
             f"{checksum_address(address)} is an NFT (ERC-721), which could never leave Portal: send only "
             "ERC-20 tokens"
         )
-    decimals, symbol = await read_view(main, address, "decimals"), await read_view(main, address, "symbol")
+    decimals = await read_view(main, address, "decimals")
+    symbol = await read_view(main, address, "symbol")
     token = Token.named(address, symbol or b"", DEFAULT_DECIMALS if decimals is None else decimals)
     units = token.parse(amount)
     if not again:
@@ -144,15 +148,20 @@ async def withdraw(
 
     Without `wait`, the operator's receipt is enough.
     """
-    replica, account = session.replica, session.key.address
+    replica = session.replica
+    account = session.key.address
     await replica.sync()
     if is_reserved(to):
         raise ChildError(f"nobody can spend tokens at {checksum_address(to)}: choose another recipient")
     await check_destination(session, to, None, allow_contract)
     held = await read_tokens(replica, account)
     token = held.find(address)
-    local, units, reward = held.local[token], token.parse(amount), 1
-    balance, known, place = held.balances.get(token, 0), list(held.transfers), "in committed blocks"
+    local = held.local[token]
+    units = token.parse(amount)
+    reward = 1
+    balance = held.balances.get(token, 0)
+    known = list(held.transfers)
+    place = "in committed blocks"
     if not forced and session.history.operator is not None:
         data = Tokens(token.address, units).encode()
         letter = Letter(LetterKind.TOKENS, session.child.number, MAIN, ZERO_HASH, account, to, 0, data)
@@ -163,8 +172,10 @@ async def withdraw(
                     f"the delivery costs {exact_amount(reward)} on the child, which the account lacks: "
                     "deposit some money, or add --force"
                 )
-            balance, place = await read_view(operator, local, "balanceOf", account) or 0, "on the child"
-            first, last = replica.safe.number + 1, (await operator.head()).number
+            balance = await read_view(operator, local, "balanceOf", account) or 0
+            place = "on the child"
+            first = replica.safe.number + 1
+            last = (await operator.head()).number
             if first <= last and not again:
                 logs = await operator.logs(
                     [PORTAL], [[topic_of(Written)], None, None, [ZERO_HASH]], first, last

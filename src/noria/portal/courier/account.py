@@ -75,11 +75,14 @@ class CourierAccount:
 
     def __init__(self, node: ChildNode, operator: PrivateKey, money: int = MONEY_WEI) -> None:
         key = courier_key(operator, node.replica.child)
-        self.address, self.child_access = key.address, OperatorAccess(node)
+        self.address = key.address
+        self.child_access = OperatorAccess(node)
         self.main = parent_sender(cast(ParentAccess, _Thrifty(node.replica.access)), key)
         self.child = TransactionSender(self.child_access, key)
         self._tips = TransactionSender(self.child_access, operator)
-        self._replica, self._money, self._kept = node.replica, money, money // CHILD_SHARE
+        self._replica = node.replica
+        self._money = money
+        self._kept = money // CHILD_SHARE
 
     async def fund(self, operator: TransactionSender) -> None:
         """Give the money to an account that was never used. The operator keeps gas for two proofs."""
@@ -104,7 +107,8 @@ class CourierAccount:
 
     async def balance_child(self) -> None:
         """Take back the tips that deliveries have paid to the operator, or withdraw the earnings."""
-        access, kept = self.child_access, max(self._kept, WITHDRAWAL_MIN_WEI)
+        access = self.child_access
+        kept = max(self._kept, WITHDRAWAL_MIN_WEI)
         if await access.nonce(self.address) > await access.mined_nonce(self.address):
             return
         if (excess := await access.balance(self.address) - kept) < -kept // 2:

@@ -66,9 +66,12 @@ class Courier:
     """Carries the requests and letters of an operator's child. Await `run`, or call `step` and `close`."""
 
     def __init__(self, node: ChildNode, account: CourierAccount) -> None:
-        self._node, self._account, self._replica = node, account, node.replica
+        self._node = node
+        self._account = account
+        self._replica = node.replica
         self.address = account.address
-        self._child, self._main = node.replica.child, node.replica.access
+        self._child = node.replica.child
+        self._main = node.replica.access
         self._chains = {MAIN: self._main, self._child: account.child_access}
         self._lifetime = node.replica.terms.window_seconds + 3 * DAY_SECONDS
         own = [child_topic(self._child)]
@@ -83,7 +86,8 @@ class Courier:
         self._advances = Advances()
         self._chores_at = -math.inf
         self._warned_at: dict[str, float] = {}
-        self._ahead_seconds, self._relaying_wei = 0.0, 0
+        self._ahead_seconds = 0.0
+        self._relaying_wei = 0
         self._burning_tokens: set[Address] = set()
 
     async def run(self) -> NoReturn:
@@ -145,7 +149,9 @@ class Courier:
                 await watch.rewind()
         for side, (watch, head) in enumerate(zip(self._watches, heads, strict=True)):
             async for log, is_new in watch.read(head):
-                now, event, blocks = self._now(), decode_event(log), [each.number for each in heads]
+                now = self._now()
+                event = decode_event(log)
+                blocks = [each.number for each in heads]
                 if isinstance(event, Written):
                     blocks[0] = self._watches[0].first  # Its batch may be on the main chain already.
                 blocks[side] = log.block_number
@@ -158,7 +164,9 @@ class Courier:
 
     async def _work(self, item: Item) -> None:
         """Take an item's next step, and decide when to look again."""
-        lane, status, is_over = Lane.OLD, None, False
+        lane = Lane.OLD
+        status = None
+        is_over = False
         try:
             status = await locate(
                 item.id, self._chains, {MAIN: item.main_block, self._child: item.child_block}
@@ -176,7 +184,8 @@ class Courier:
                 lane = Lane.MOVING
             elif await self._pays(status):
                 if await self._act(status):
-                    item, lane = item._replace(moved=self._now()), Lane.MOVING
+                    item = item._replace(moved=self._now())
+                    lane = Lane.MOVING
                 else:
                     lane = item.lane
         except CallReverted:
@@ -188,7 +197,8 @@ class Courier:
         except TransactionReverted as error:
             # A token that passes the trial and then fails must not cost gas twice.
             if status is not None and (status.action, status.chain) == (Action.DELIVER, MAIN):
-                is_over, tokens = True, status.letter and status.letter.tokens
+                is_over = True
+                tokens = status.letter and status.letter.tokens
                 if tokens and error.result.gas_used > BURNT_GAS:
                     self._burning_tokens.add(tokens.main_token)
             raise
@@ -207,7 +217,9 @@ class Courier:
 
     async def _pays(self, status: Status) -> bool:
         """Return whether the next step is repaid. No budget repays the surcharge of a long inbox."""
-        head, request, letter = self._replica.history.head, status.request, status.letter
+        head = self._replica.history.head
+        request = status.request
+        letter = status.letter
         if not status.is_covered or status.stage in (Stage.OUT_OF_SIGHT, Stage.NO_PANEL):
             return False
         if status.action is Action.RELAY and request is not None:
@@ -322,7 +334,8 @@ class Courier:
 
     async def _relay(self, status: Status, request: Asked) -> None:
         # The hub's price can double before the block. The courier never pays more than the child can repay.
-        account, value = self._account, min(status.value, request.budget)
+        account = self._account
+        value = min(status.value, request.budget)
         # Other workers must count the request before this one waits.
         self._advances.open.add(request.id)
         steps = RESERVE_FORWARDS + len(self._advances.open)

@@ -23,7 +23,9 @@ class Watch:
     """
 
     def __init__(self, access: HistoryAccess, filters: Sequence[Topics], seconds: int) -> None:
-        self._access, self._filters, self._seconds = access, filters, seconds
+        self._access = access
+        self._filters = filters
+        self._seconds = seconds
         self.first = 0
         self.head: Head | None = None
         self._again: int | None = None
@@ -49,11 +51,13 @@ class Watch:
             async for page in pages(self._access, PORTAL, topics, first, head.number):
                 for log in page:
                     yield log, self.head is not None and log.block_number > self.head.number
-        self.head, self._again = head, None
+        self.head = head
+        self._again = None
 
     async def _block_at(self, time: int, high: int) -> int:
         """Return the first stored block from this time on, but at most `high` or the head's successor."""
-        low, high = 0, min(high, (await self._access.head()).number + 1)
+        low = 0
+        high = min(high, (await self._access.head()).number + 1)
         while low < high:
             block = await self._access.block(middle := (low + high) // 2)
             low, high = (middle + 1, high) if block is None or block.timestamp < time else (low, middle)

@@ -63,7 +63,9 @@ class RpcApp:
     def __init__(
         self, config: RpcConfig, registry: Registry, clients: Clients, view: NodeView | None = None
     ) -> None:
-        self._config, self._clients, self._view = config, clients, view
+        self._config = config
+        self._clients = clients
+        self._view = view
         self._dispatcher = Dispatcher(
             registry, config.max_batch, config.max_response_bytes, config.request_seconds
         )
@@ -88,7 +90,8 @@ class RpcApp:
             elif not await self._serve_monitoring(scope, send):
                 await _other_request(scope, send)
             return
-        length, content_type = 0, b""
+        length = 0
+        content_type = b""
         for name, value in scope["headers"]:
             if name == b"content-length":
                 length = int(value) if value.isdigit() else 0
@@ -183,7 +186,8 @@ class RpcApp:
             async with asyncio.timeout(self._config.request_seconds):
                 await send({"type": "http.response.start", "status": 200, "headers": _headers(len(answer))})
                 for start in range(0, len(answer), _PIECE_BYTES):
-                    piece, last = answer[start : start + _PIECE_BYTES], start + _PIECE_BYTES >= len(answer)
+                    piece = answer[start : start + _PIECE_BYTES]
+                    last = start + _PIECE_BYTES >= len(answer)
                     await send({"type": "http.response.body", "body": piece, "more_body": not last})
                     # Yield, so that the transport can write and detect a stalled client.
                     await asyncio.sleep(0)
@@ -256,11 +260,14 @@ def _headers(length: int, content_type: bytes = b"application/json") -> list[tup
 async def _other_request(scope: Scope, send: Send) -> None:
     """Answer a request other than a JSON-RPC call: a liveness probe, or a wrong path or method."""
     if scope["path"] not in ("/", ""):
-        status, body = 404, failure(errors.invalid_request("not found: POST requests to /"))
+        status = 404
+        body = failure(errors.invalid_request("not found: POST requests to /"))
     elif scope["method"] in ("GET", "HEAD"):
-        status, body = 200, b""
+        status = 200
+        body = b""
     else:
-        status, body = 405, failure(errors.invalid_request("method not allowed: use POST"))
+        status = 405
+        body = failure(errors.invalid_request("method not allowed: use POST"))
     await _respond(send, status, body, close=scope["method"] not in ("GET", "HEAD"))
 
 

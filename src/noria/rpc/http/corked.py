@@ -31,7 +31,8 @@ class CorkedTransport(asyncio.Transport):
 
     def _flush(self) -> None:
         if self._held:
-            held, self._held = self._held, []
+            held = self._held
+            self._held = []
             self._transport.write(held[0] if len(held) == 1 else b"".join(held))
 
     def close(self) -> None:

@@ -32,7 +32,8 @@ class _Turn:
         self._waiting.append((connection, head, body))
 
     def _answer(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         answered = [(connection, head.answer(body)) for connection, head, body in waiting]
         for connection, answer in answered:
             connection.finish(answer)
@@ -56,7 +57,8 @@ class ShortCutProtocol(BoundedHttpProtocol):
         """Keep the transport for writes that need no buffer."""
         super().connection_made(transport)
         assert isinstance(self.transport, CorkedTransport)
-        self._corked, self._direct = self.transport, transport
+        self._corked = self.transport
+        self._direct = transport
 
     def data_received(self, data: bytes) -> None:
         """Queue a request with a repeated head for the end of this turn, or else parse the data."""
@@ -85,7 +87,10 @@ class ShortCutProtocol(BoundedHttpProtocol):
             self.tasks.add(task)
             task.add_done_callback(self.tasks.discard)
             return
-        request, later, self._request, self._later = self._request, self._later, None, b""
+        request = self._request
+        later = self._later
+        self._request = None
+        self._later = b""
         assert request is not None
         if self._direct.is_closing():
             return
@@ -96,7 +101,8 @@ class ShortCutProtocol(BoundedHttpProtocol):
             self._direct.write(_RESPONSE % (len(answer), answer))
             self._answered_at = self.loop.time()
         else:
-            usual, self.app_state = self.app_state, with_answer(self.app_state, answer)
+            usual = self.app_state
+            self.app_state = with_answer(self.app_state, answer)
             super().data_received(request)
             self.app_state = usual
         if self._is_ending:

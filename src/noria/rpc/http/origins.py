@@ -85,13 +85,15 @@ def origin_allowed(origin: bytes | None, allowed: tuple[str, ...]) -> bool:
 
 def is_own_origin(scope: Scope) -> bool:
     """Return whether a request comes from a page of this server. Its ``Host`` must have passed the gate."""
-    origin, host = header(scope, b"origin") or b"", (header(scope, b"host") or b"").lower()
+    origin = header(scope, b"origin") or b""
+    host = (header(scope, b"host") or b"").lower()
     return bool(host) and origin.lower() in (b"http://" + host, b"https://" + host)
 
 
 def is_local_client(scope: Scope) -> bool:
     """Return whether a request comes from this machine, and not through a proxy that declares itself."""
-    client, server = scope.get("client"), scope.get("server")
+    client = scope.get("client")
+    server = scope.get("server")
     if not client or any(name in _PROXY_HEADERS for name, _ in scope["headers"]):
         return False
     return bool(client[0].startswith("127.") or (server and client[0] == server[0]))

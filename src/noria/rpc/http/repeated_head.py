@@ -47,12 +47,15 @@ class RepeatedHead:
     __slots__ = ("_after", "_before", "answer")
 
     def __init__(self, before: bytes, after: bytes, answer: Answer) -> None:
-        self._before, self._after, self.answer = before, after, answer
+        self._before = before
+        self._after = after
+        self.answer = answer
 
     @classmethod
     def of(cls, data: bytes, scope: Mapping[str, Any]) -> RepeatedHead | None:
         """Return the head with which `data` starts, if the application has offered an answer in its scope."""
-        answer, found = scope["state"].get(_KEY), _HEAD.match(data)
+        answer = scope["state"].get(_KEY)
+        found = _HEAD.match(data)
         if answer is None or found is None or any(name in _NOT_PLAIN for name, _ in scope["headers"]):
             return None
         start = found.end() - 2

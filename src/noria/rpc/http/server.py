@@ -69,7 +69,8 @@ class HttpServer:
         """Stop listening, let requests in progress finish within the time limit, end all connections."""
         if self._server is None or self._socket is None:
             return
-        server, listener = self._server, self._socket
+        server = self._server
+        listener = self._socket
         self._server = None
         await stop_tasks(self._tasks)
         await self._end_connections(server)

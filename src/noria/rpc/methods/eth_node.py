@@ -23,7 +23,8 @@ _NO_BLOBS: Final = {"target": 0, "max": 0, "baseFeeUpdateFraction": 3_338_477}
 @registry.method("eth_config", an_object("Fork configuration"))
 def config(context: Context) -> dict[str, Any]:
     """Return the rules of the current, the next and the last scheduled hard fork (EIP-7910)."""
-    engine, now = context.node.engine, context.node.chain.head.timestamp
+    engine = context.node.engine
+    now = context.node.chain.head.timestamp
     checksum = zlib.crc32(engine.genesis_hash)
     configs = []
     for time, is_prague, precompiles in msgspec.json.decode(engine.rule_changes_json()):
@@ -51,7 +52,8 @@ def config(context: Context) -> dict[str, Any]:
 @registry.method("eth_capabilities", an_object("Capabilities"))
 def capabilities(context: Context) -> dict[str, Any]:
     """Return the oldest block from which on the node has states, and blocks with their receipts."""
-    engine, head = context.node.engine, context.node.chain.head
+    engine = context.node.engine
+    head = context.node.chain.head
     first_block = max(engine.first_block, engine.history_start)
     states = {"disabled": False, "oldestBlock": hex(engine.first_state)}
     blocks = {"disabled": False, "oldestBlock": hex(0 if first_block == 1 else first_block)}

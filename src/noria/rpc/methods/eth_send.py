@@ -107,7 +107,8 @@ async def receipt_once_mined(context: Context, tx_hash: str, seconds: float = 0.
         4 with the hash as data if the time passes. The transaction then stays in the mempool.
     """
     node = context.node
-    wanted, longest = bytes.fromhex(tx_hash[2:]), _longest_wait(context)
+    wanted = bytes.fromhex(tx_hash[2:])
+    longest = _longest_wait(context)
     seconds = min(seconds or longest, longest)
     try:
         with nullcontext() if node.dev_chain is None else node.dev_chain.awaiting([wanted]):

@@ -36,7 +36,8 @@ async def simulate(context: Context, payload: OverridesArg, block: BlockArg = LA
     """Execute calls in up to 256 blocks on top of a block, with overrides and without storing anything."""
     node = context.node
     assert payload is not None
-    base, cap = await node.state(block), node.config.call_gas_cap
+    base = await node.state(block)
+    cap = node.config.call_gas_cap
     try:
         return Raw(await node.workers.run(node.engine.simulate_json, base, payload, gas_cap=cap))
     except InvalidTransaction as error:

@@ -157,17 +157,20 @@ async def _call_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Seq
     answers: list[Any] = [None] * len(calls)
     last: BlockRef | None = None
     block_hash = b""
-    ready, indices = [], []
+    ready = []
+    indices = []
     for index, (request, block, state_overrides, block_overrides) in enumerate(calls):
         try:
             if block is not last:
-                block_hash, last = await node.state(block), block
+                block_hash = await node.state(block)
+                last = block
         except Exception as error:
             answers[index] = rpc_error(error, "eth_call")
             continue
         ready.append((block_hash, request, state_overrides, block_overrides))
         indices.append(index)
-    cap, limit = node.config.call_gas_cap, node.config.max_response_bytes
+    cap = node.config.call_gas_cap
+    limit = node.config.max_response_bytes
     results = await node.workers.run(_call_each, node.engine, ready, cap, deadline, limit)
     for index, result in zip(indices, results, strict=True):
         answers[index] = result
@@ -187,7 +190,8 @@ def call(
     assert transaction is not None
     kind = _kind(transaction) if state_overrides is None and block_overrides is None else None
     if kind is not None and block is not PENDING and node.inline.may_run(kind):
-        at, cap = node.state_hash(block), node.config.call_gas_cap
+        at = node.state_hash(block)
+        cap = node.config.call_gas_cap
         return _answer(node.inline.run_now(kind, node.engine.call, at, transaction, gas_cap=cap))
     return _call_later(context, kind, node.engine.call, transaction, block, state_overrides, block_overrides)
 

@@ -76,14 +76,16 @@ async def weights(context: Context, epoch: CountArg = NOW) -> dict[str, Any]:
 @registry.method("noria_getBlock", nullable(an_object("Consensus block")))
 async def get_block(context: Context, block: BlockArg) -> dict[str, Any] | None:
     """Return a block's consensus fields by number, tag, payload hash or block root."""
-    view, name = _view(context), _name(context, block)
+    view = _view(context)
+    name = _name(context, block)
     return await context.node.workers.run(view.block, name) or view.explorer.refutations.blocks.get(name)
 
 
 @registry.method("noria_getCertificate", nullable(an_object("Certificate")))
 async def get_certificate(context: Context, block: BlockArg) -> dict[str, Any] | None:
     """Return the work that earned a block, its certificate and the result of this node's check."""
-    view, name = _view(context), _name(context, block)
+    view = _view(context)
+    name = _name(context, block)
     found = await context.node.workers.run(view.certificate, name)
     return found or view.explorer.refutations.certificates.get(name)
 

@@ -24,7 +24,8 @@ def _reader(context: Context) -> ChainReader:
 
 def _chains(context: Context) -> dict[int, ParentAccess]:
     """Return the main chain, and the node's child if it has one."""
-    own, child = ExecutionAccess(context.node.chain), context.node.child
+    own = ExecutionAccess(context.node.chain)
+    child = context.node.child
     return {0: own} if child is None else {0: child.replica.access, child.replica.child: own}
 
 

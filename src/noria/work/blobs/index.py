@@ -167,7 +167,8 @@ class BlobIndex:
     """
 
     def __init__(self, path: Path, *, durable: bool, lock_seconds: float) -> None:
-        self._path, self._durable = path, durable
+        self._path = path
+        self._durable = durable
         self._lock = threading.RLock()
         self._process = os.getpid()
         # Create the file first, because SQLite would derive its permissions from the umask.

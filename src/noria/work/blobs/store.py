@@ -254,7 +254,9 @@ class BlobStore:
         A blob counts as missing if it lacks the given size, or if it has holders and `is_private` is true for
         all of them. Without `sync`, a power cut may lose the pins.
         """
-        until, now_ns, found = self._expiry(holder, None), self._now_ns(), set()
+        until = self._expiry(holder, None)
+        now_ns = self._now_ns()
+        found = set()
         with named_errors(self.folder), self._index.change(sync=sync) as change:
             for blob, size in sizes.items():
                 holders = change.holders(blob)
@@ -382,7 +384,8 @@ class BlobStore:
     def _reconcile(self, change: IndexTransaction) -> None:
         """Update the index to match the files."""
         for first_byte in range(256):
-            indexed, here = change.starting_with(first_byte), self._files.sizes(first_byte)
+            indexed = change.starting_with(first_byte)
+            here = self._files.sizes(first_byte)
             for blob in here.keys() - indexed:
                 size, used_ns = here[blob]
                 change.add(blob, _counted(size), used_ns)

@@ -58,7 +58,8 @@ class Aliases:
             if not hasattr(type(value), "__get__")
         ]
         _search(roots, sent, self._paths)
-        covered, pathless = dict(self._paths), {}
+        covered = dict(self._paths)
+        pathless = {}
         for key, one in instances.items():
             if key not in covered and key not in graph.seen.shared:
                 pathless[key] = one

@@ -207,7 +207,8 @@ def _plain_class(kind: type, namespace: dict[str, Any], after: tuple[tuple[objec
 
 def _dataclass(kind: Any, namespace: dict[str, Any], annotated: dict[str, Any] | None) -> Recipe:
     """Return the recipe of a dataclass: its fields, the decorator, then the user's attributes."""
-    params, attributes = kind.__dataclass_params__, vars(kind)
+    params = kind.__dataclass_params__
+    attributes = vars(kind)
     inherited = {
         id(one) for base in kind.__mro__[1:] for one in getattr(base, "__dataclass_fields__", {}).values()
     }
@@ -353,7 +354,8 @@ def _typed_dictionary(kind: Any, annotated: dict[str, Any] | None) -> Recipe:
 
 def _enumeration(kind: Any, name: str) -> Recipe:
     """Return the recipe of an enumeration with its current members."""
-    members, base = kind._member_map_, kind.__bases__[-1]
+    members = kind._member_map_
+    base = kind.__bases__[-1]
     after: list[tuple[object, ...]] = [
         (type.__setattr__, key, value)
         for key, value in vars(kind).items()

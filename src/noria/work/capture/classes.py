@@ -44,7 +44,8 @@ HYDRAS: Final = frozenset({"hydra", "now"})
 
 def visit_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     """Add the steps that import or rebuild a class, and return its step number."""
-    module, name = kind.__module__, kind.__qualname__
+    module = kind.__module__
+    name = kind.__qualname__
     if not isinstance(module, str) or (
         is_compiled_class(kind) and origin_of(module, graph.guest) is not Origin.RUNTIME
     ):
@@ -83,7 +84,8 @@ def visit_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
 
 def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     """Add the calls that create a class. Attributes other than methods are deferred."""
-    module, name = kind.__module__, kind.__qualname__
+    module = kind.__module__
+    name = kind.__qualname__
     if "subclasses" in graph.hints.introspection:
         # The code calls `__subclasses__`, so earlier siblings must be created first.
         for base in kind.__bases__:
@@ -93,7 +95,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
             for sibling in known[: known.index(kind)] if kind in known else []:
                 graph.visit(sibling, needed_by)
     # Reserve the name before visiting the bases, which may share it: `class P(namedtuple("P", …))`.
-    unique_name, count = name, 1
+    unique_name = name
+    count = 1
     while graph.classes.setdefault(f"{module}:{unique_name}", kind) is not kind:
         # A redefined class shares its qualified name with the earlier one, and data must distinguish them.
         count += 1
@@ -113,7 +116,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     for owner in hooks:
         graph.add_call(name, label, type.__delattr__, owner, HOOK)
     space = vars(sys.modules[module]) if module in sys.modules else {}
-    notes, written = None, {}
+    notes = None
+    written = {}
     if "signatures" in graph.hints.introspection:
         written = annotations_of(kind)
         notes = annotations_by_value(graph, kind, space, label)

@@ -86,7 +86,8 @@ PLAIN_MODULES: Final = frozenset(
 
 def visit_function(graph: FunctionCapture, function: FunctionType, needed_by: str) -> int:
     """Add the steps that import or rebuild a Python function, and return its step number."""
-    code, home = function.__code__, str(function.__globals__.get("__name__"))
+    code = function.__code__
+    home = str(function.__globals__.get("__name__"))
     qualified = function.__qualname__
     if found := find_in_packages(function, graph.guest):
         return graph.add((container.IMPORT, *found), function)
@@ -140,7 +141,8 @@ def _add_source(
     graph: FunctionCapture, function: FunctionType, extract: FunctionSource, home: str, needed_by: str
 ) -> int:
     """Add a function as source and defer its dependencies."""
-    code, qualified = function.__code__, function.__qualname__
+    code = function.__code__
+    qualified = function.__qualname__
     shown = source.cell_name(code.co_filename) if home == "__main__" else ""
     label = f"{qualified}, {shown or source.base_name(code.co_filename)}:{code.co_firstlineno}"
     if origin_of(home, graph.guest) is Origin.RUNTIME:
@@ -290,7 +292,8 @@ def _add_defaults(
     graph: FunctionCapture, number: int, function: FunctionType, attributes: dict[str, Any], needed_by: str
 ) -> None:
     """Add the defaults and attributes of a function."""
-    positional, named = function.__defaults__, function.__kwdefaults__
+    positional = function.__defaults__
+    named = function.__kwdefaults__
     name = function.__qualname__
     try:
         data = graph.encode((positional, named, attributes), f"attributes of {name}", needed_by)

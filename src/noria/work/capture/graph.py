@@ -243,8 +243,10 @@ class FunctionCapture:
         graph.locations = dict(self.locations)
         graph.used_names, graph.unsent = set(self.used_names), list(self.unsent)
         graph.module_values, graph.namespaces = list(self.module_values), dict(self.namespaces)
-        graph.compares_identity, graph.traits = self.compares_identity, self.traits
-        graph.sets_attributes, graph.has_open_types = self.sets_attributes, self.has_open_types
+        graph.compares_identity = self.compares_identity
+        graph.traits = self.traits
+        graph.sets_attributes = self.sets_attributes
+        graph.has_open_types = self.has_open_types
         graph.aliases = graph.seen.aliases = self.aliases
         if wanted := hints.introspection - self.hints.introspection:
             for value, label in self.by_value:
@@ -354,10 +356,8 @@ class FunctionCapture:
         if type(value) is bytearray and id(value) not in self.seen.shared:
             # The codec has no hook for byte arrays, so assume that a named one is shared.
             self.seen.again[id(value)] = value
-        class_name, reference = (
-            partial(self.class_name, needed_by=needed_by),
-            partial(self.visit, needed_by=needed_by),
-        )
+        class_name = partial(self.class_name, needed_by=needed_by)
+        reference = partial(self.visit, needed_by=needed_by)
         common = class_name, reference, self.seen, partial(self.complete, needed_by=needed_by)
         if self.guest.is_science:
             writer = ScienceWriter(*common, self.guest, self.buffers)
@@ -544,7 +544,8 @@ class FunctionCapture:
 
     def module_name_for(self, names: dict[str, Any], needed_by: str) -> str:
         """Return a unique module name for these globals. Different namespaces can share a ``__name__``."""
-        name, count = str(names.get("__name__")), 1
+        name = str(names.get("__name__"))
+        count = 1
         unique_name = name
         if name not in self.namespaces and name in sys.modules:
             self.namespaces[name] = vars(sys.modules[name])

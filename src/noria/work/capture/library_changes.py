@@ -49,7 +49,9 @@ HARMLESS: Final = re.compile(
     r"|(dask|distributed|joblib|tqdm|IPython)\..*"
 )
 """The changes that concern the process and not its results, or that the executors treat by themselves."""
-CALL, ASSIGNMENT, MUTATION = "call", "assignment", "mutation"
+CALL = "call"
+ASSIGNMENT = "assignment"
+MUTATION = "mutation"
 REMEDY: Final = "repeat it in the function, or in the executor's initializer="
 
 

@@ -309,7 +309,8 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
     if found := find_in_packages(value, guest):
         return found
     module = attribute_of(value, "__module__")
-    qualified, short = attribute_of(value, "__qualname__"), attribute_of(value, "__name__")
+    qualified = attribute_of(value, "__qualname__")
+    short = attribute_of(value, "__name__")
     path = qualified or short or name
     if isinstance(module, str) and isinstance(path, str):
         for candidate in dict.fromkeys((module.lstrip("_"), module)):

@@ -53,7 +53,8 @@ class SentCode:
     def find(self, position: Any, numbers: Any) -> tuple[object, ...]:
         """Return what the untrusted `numbers` mean in the call at `position`, or raise `MalformedValue`."""
         if type(position) is int and 0 <= position < len(self.arguments) and type(numbers) is list:
-            own, is_plain = self.arguments[position], all(type(number) is int for number in numbers)
+            own = self.arguments[position]
+            is_plain = all(type(number) is int for number in numbers)
             if is_plain and all(number in own or number in self.function for number in numbers):
                 return tuple((own if number in own else self.function)[number] for number in numbers)
         raise MalformedValue("malformed value: an object refers to code that was not sent")

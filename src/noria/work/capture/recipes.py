@@ -442,7 +442,8 @@ def _from_reduce(value: Any) -> Recipe | None:
         module = sys.modules.get(kind.__module__, builtins)
         return Recipe(getattr, (module, made)) if getattr(module, made, None) is value else None
     parts: tuple[Any, ...] = (*made, None, None, None)
-    (callee, positional, state, items, entries), rest = parts[:5], parts[5:]
+    callee, positional, state, items, entries = parts[:5]
+    rest = parts[5:]
     if any(one is not None for one in rest) or (kind.__module__ == "itertools" and state is not None):
         return None
     after: list[tuple[object, ...]] = []

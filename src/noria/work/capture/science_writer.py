@@ -112,7 +112,9 @@ class ScienceWriter(SharingWriter):
             return
         if form[0] not in IMMUTABLE_FORMS:
             self._track(value)
-        start, self._is_in_form, self._uses_steps = len(self.out), True, False
+        start = len(self.out)
+        self._is_in_form = True
+        self._uses_steps = False
         try:
             codec.write_form(self, value, form)
         finally:

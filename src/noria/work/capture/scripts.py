@@ -201,7 +201,8 @@ def read_script(path: Path) -> Script:
         if "." in name:
             waiting.append(name.rpartition(".")[0])
     libraries = tuple(sorted((required - sources.keys()).intersection(science_packages())))
-    runtime, seeding = SCIENCE_RUNTIME if libraries else "python", min(seedings, default="")
+    runtime = SCIENCE_RUNTIME if libraries else "python"
+    seeding = min(seedings, default="")
     return Script(path.name, module, dict(sorted(sources.items())), names, runtime, seeding, libraries)
 
 
@@ -324,7 +325,8 @@ def _call_steps(
     first: int, function: Callable[..., None], file: str, *arguments: object
 ) -> tuple[container.Step, ...]:
     """Return the steps that call a helper in the sandbox, numbered from `first`."""
-    (lines, line), name = inspect.getsourcelines(function), function.__name__
+    lines, line = inspect.getsourcelines(function)
+    name = function.__name__
     return (
         (container.MODULE, "noria_calls", "<noria>"),
         (container.FUNCTION, first, name, name, name, file, line, "".join(lines), (), ()),

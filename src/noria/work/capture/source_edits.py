@@ -22,7 +22,10 @@ from noria.work.capture.source_positions import is_int32, passes_positions
 from noria.work.capture.source_warnings import READS_MEMORY, SIZES, Risk, callee, name_of
 from noria.work.patch_code import FOLDER
 
-ORDER, ERRNO, EXACT, SIZE = "_noria_order(", "_noria_errno(", "_noria_exact(", "_noria_size("
+ORDER = "_noria_order("
+ERRNO = "_noria_errno("
+EXACT = "_noria_exact("
+SIZE = "_noria_size("
 CHECKS: Final = (
     (checks_guest.order, Risk.SET_ORDER, (ORDER,)),
     (checks_guest.errno, Risk.ERROR_NUMBER, (ERRNO,)),
@@ -51,7 +54,10 @@ PLAIN: Final = ORDERING | {"range", "sorted", "reversed", "items", "keys", "spli
 """Functions that never return a set."""
 ANY_TYPE: Final = ast.Name, ast.Attribute, ast.Subscript, ast.Call, ast.BinOp, ast.BoolOp, ast.IfExp
 """The expressions whose syntax does not show their type."""
-SETS, ERRORS, SIZED_POSITIONS, PASSES_POSITIONS = "sets", "errors", "sized positions", "passes positions"
+SETS = "sets"
+ERRORS = "errors"
+SIZED_POSITIONS = "sized positions"
+PASSES_POSITIONS = "passes positions"
 SHARED: Final = {
     SETS: {"passes a set", "orders"},
     ERRORS: {"passes an error", "formats"},
@@ -170,7 +176,8 @@ def _apply(text: str, changes: Iterable[tuple[ast.expr, str]]) -> str:
     edits: list[tuple[int, int, int, str]] = []
     for node, new in changes:
         last = node.end_lineno or 0
-        start, end = starts[node.lineno - 1] + node.col_offset, starts[last - 1] + (node.end_col_offset or 0)
+        start = starts[node.lineno - 1] + node.col_offset
+        end = starts[last - 1] + (node.end_col_offset or 0)
         if new.endswith("("):
             # Of two checks that begin together, the one with the longer expression comes first.
             gap = " " * data[start - 1 : start].isalpha()

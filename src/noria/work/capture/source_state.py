@@ -110,7 +110,8 @@ def _signs(node: ast.AST, parent: ast.AST) -> Iterator[Sign]:
 
 
 def _call_signs(call: ast.Call) -> Iterator[Sign]:
-    name, given = callee(call), call.args
+    name = callee(call)
+    given = call.args
     is_builtin = isinstance(call.func, ast.Name)
     if name in PARSERS:
         words = [*given[:1], *(one.value for one in call.keywords if one.arg == "args")]

@@ -100,13 +100,15 @@ class Uses:
 def uses_of(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda, code: CodeType) -> Uses:
     """Analyse a function, given its syntax tree and the code compiled from it."""
     chains: dict[str, set[tuple[str, ...]]] = {}
-    bare, imports = set[str](), list[BodyImport]()
+    bare = set[str]()
+    imports = list[BodyImport]()
     for part in [node.body] if isinstance(node, ast.Lambda) else node.body:
         _walk(part, chains, bare, imports, optional=False)
     names, all_names = _names(code)
     if not LOOKUP_BUILTINS.isdisjoint(names):
         words = {word for text in _texts(code) for word in re.findall(r"\b[^\W\d]\w*", text)}
-        names, all_names = names | words, all_names | words
+        names = names | words
+        all_names = all_names | words
     nodes = list(ast.walk(node))
     probed = set[str]()
     for inner in nodes:
@@ -159,7 +161,8 @@ def _compares_identity(node: ast.AST) -> bool:
 
 def _searches_globals(nodes: list[ast.AST]) -> bool:
     """Whether ``globals()`` has a use other than a write, a constant key, or a lookup that can raise."""
-    calls, safe = set[ast.AST](), set[ast.AST]()
+    calls = set[ast.AST]()
+    safe = set[ast.AST]()
     for node in nodes:
         match node:
             case ast.Call(ast.Name("globals"), []):
@@ -202,7 +205,9 @@ def _texts(code: CodeType) -> Iterator[str]:
 
 def _names(code: CodeType) -> tuple[set[str], set[str]]:
     """Return (global names, all names including attributes) of a function and its nested code."""
-    names, stored, all_names = set[str](), set[str](), set(code.co_names)
+    names = set[str]()
+    stored = set[str]()
+    all_names = set(code.co_names)
     for instruction in dis.get_instructions(code):
         if instruction.opname == "STORE_NAME":
             stored.add(instruction.argval)

@@ -116,7 +116,8 @@ def name_of(node: ast.AST) -> str | None:
 
 def _uses_hash(tree: ast.AST, runs_texts: bool) -> bool:
     """Whether code uses the builtin outside ``__hash__``, where its value does not matter."""
-    waiting, is_used = [tree], False
+    waiting = [tree]
+    is_used = False
     while waiting:
         match node := waiting.pop():
             case ast.Name("hash", ast.Load()) | ast.Attribute(ast.Name("builtins"), "hash"):
@@ -170,7 +171,8 @@ def _uses_native_sizes(nodes: list[ast.AST]) -> bool:
     uses_bytes = not BYTE_USES.isdisjoint(map(name_of, nodes))
     for node in nodes:
         if isinstance(node, ast.Call) and node.args:
-            name, code = callee(node), node.args[0]
+            name = callee(node)
+            code = node.args[0]
             if name in PACKERS or (uses_bytes and name in ("array", "cast")):
                 code = variables.get(code.id, code) if isinstance(code, ast.Name) else code
                 if NATIVE_FORMAT.fullmatch(text := _format(code)) and (name in PACKERS or not text[1:]):

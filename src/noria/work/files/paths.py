@@ -35,7 +35,8 @@ def check_paths(paths: Iterable[bytes], nodes_max: int) -> None:
         names = _names(path)
         if path <= previous:
             raise InvalidPath(path, "appears twice" if path == previous else "is out of order")
-        previous, node = path, 0
+        previous = path
+        node = 0
         for name in names:
             node = nodes.setdefault((node, name), len(nodes) + 1)
             if node in leaves:

@@ -139,7 +139,8 @@ class Channel:
         if max(lengths) > PART_BYTES_MAX:
             raise MalformedFrame(f"a part of {max(lengths)} bytes; at most {PART_BYTES_MAX} are allowed")
         if max(lengths) < SHORT_BYTES:
-            body, (first, second, _) = self._read(sum(lengths), deadline), lengths
+            body = self._read(sum(lengths), deadline)
+            first, second, _ = lengths
             parts = [body[:first], body[first : first + second], body[first + second :]]
         else:
             parts = [self._read(length, deadline) for length in lengths]

@@ -271,9 +271,11 @@ class WorkerProcess:
         ChunkUnavailable
             If the worker cannot read a chunk of the unit's folder.
         """
-        program, source = unit.program, unit.folder
+        program = unit.program
+        source = unit.folder
         is_loaded = (program.id, program.blobs) in self._loaded
-        reuse, unit_seconds = unit.reuse, self.settings.unit_seconds
+        reuse = unit.reuse
+        unit_seconds = self.settings.unit_seconds
         if reuse is not None:
             unit_seconds = max(unit_seconds, model_seconds(unit.fuel_limit))
         limit = unit_seconds if is_loaded else self.settings.load_seconds
@@ -305,7 +307,8 @@ class WorkerProcess:
                 elif answer.kind == channel.RUNNING:
                     loading(None)
                     self._loaded.add((program.id, program.blobs))
-                    is_loaded, limit = True, unit_seconds
+                    is_loaded = True
+                    limit = unit_seconds
                     deadline = time.monotonic() + limit
                 elif answer.kind == channel.OUTPUT:
                     # The channel checks the deadline only when it has to wait.

@@ -133,7 +133,8 @@ class Worker:
     def run(self, request: Frame) -> Frame:
         """Run a unit."""
         self.start()
-        program_id, job_key = request.first[:32], request.first[32:] or None
+        program_id = request.first[:32]
+        job_key = request.first[32:] or None
         path, _, model = request.second.partition(b"\0")
         blobs, module, reuse = marshal.loads(model) if model else ("", b"", None)
         # An uploaded copy of an installed model's program must not find the model loaded.
@@ -154,11 +155,13 @@ class Worker:
             self.limit_memory()
         if reuse is not None:
             program = self.with_prompts(program, *reuse)
-        begin, reused = time.perf_counter(), self.reused_tokens()
+        begin = time.perf_counter()
+        reused = self.reused_tokens()
         on_output = self.send_output if request.status & messages.STREAMS else None
         files = (self.manifest, self.read_chunk) if request.status & messages.HAS_FOLDER else ()
         outcome = program.run(request.third, request.number, job_key, on_output, *files)
-        seconds, self.used = time.perf_counter() - begin, program
+        seconds = time.perf_counter() - begin
+        self.used = program
         reused = self.reused_tokens() - reused
         return Frame(
             messages.DONE, outcome.status, outcome.fuel, reused, seconds, outcome.output, outcome.log

@@ -33,7 +33,8 @@ class PromptReuse:
 
 def prompt_marks(requester: bytes, program: bytes, prompt: bytes) -> frozenset[int]:
     """Hash ever longer beginnings of a prompt. A collision can only send a unit to the wrong worker."""
-    marks, start = [hash((requester, program))], 0
+    marks = [hash((requester, program))]
+    start = 0
     while (end := start + 16 + start // 16) <= len(prompt):
         marks.append(hash((marks[-1], prompt[start:end])))
         start = end

@@ -103,7 +103,8 @@ class PoolState:
     ) -> None:
         self.start_worker = start_worker
         self.owner = os.getpid()
-        self.queue_limit, self.queue_bytes = queue_limit, queue_bytes
+        self.queue_limit = queue_limit
+        self.queue_bytes = queue_bytes
         self.lock = threading.Lock()
         self.work = threading.Condition(self.lock)
         self.not_full = threading.Condition(self.lock)
@@ -149,7 +150,8 @@ class PoolState:
             # A pool thread may add units during shutdown, because it drains the queue before it exits.
             if self.closing and not (is_own and is_bounded):
                 raise PoolClosed("cannot schedule new futures after shutdown")
-            unit.pool, unit.is_queued = self, True
+            unit.pool = self
+            unit.is_queued = True
             heappush(self.heap, (-priority, self.sequence, unit))
             self.sequence += 1
             self.queued_bytes += size
@@ -168,7 +170,8 @@ class PoolState:
             if unit.is_queued:
                 self.unqueue(unit)
                 self.count(cancelled=1)
-        unit.input, unit.conclude = b"", None
+        unit.input = b""
+        unit.conclude = None
 
     def stop(self, unit: UnitFuture[Any]) -> bool:
         """Kill the worker that runs a unit."""
@@ -278,7 +281,8 @@ class _WorkerThread:
     """One pool thread and the worker process that it supervises."""
 
     def __init__(self, pool: PoolState, number: int) -> None:
-        self.pool, self.number = pool, number
+        self.pool = pool
+        self.number = number
         self.process: Worker | None = None
         self.marks: deque[frozenset[int]] = deque(maxlen=prompts.PROMPTS_REMEMBERED)
         """Those of the latest prompts in the process's cache. The pool's lock guards changes."""
@@ -326,7 +330,8 @@ class _WorkerThread:
                 elif unit.repeats(outcome):
                     with self.pool.lock:
                         self.pool.count(units=1, fuel=outcome.fuel)
-                    outcome, may_be_replaced = None, True
+                    outcome = None
+                    may_be_replaced = True
             except WorkerLost as reason:
                 lost.append(str(reason))
                 self.discard(unit)

@@ -152,7 +152,8 @@ class UnitFuture(Future[T], Generic[T]):
 
     def settle(self, outcome: Outcome) -> None:
         """Complete the future from an outcome. Only the pool calls this."""
-        conclude, self.conclude = self.conclude, None
+        conclude = self.conclude
+        self.conclude = None
         assert conclude is not None
         program = self.program.id
         if self.folder is not None:
@@ -165,7 +166,9 @@ class UnitFuture(Future[T], Generic[T]):
             seconds=outcome.seconds,
             log=outcome.log,
         )
-        self.input, self.on_output, self.folder = b"", None, None
+        self.input = b""
+        self.on_output = None
+        self.folder = None
         try:
             result = conclude(outcome)
         except Exception as error:
@@ -176,5 +179,8 @@ class UnitFuture(Future[T], Generic[T]):
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error. Only the pool calls this."""
-        self.input, self.conclude, self.on_output, self.folder = b"", None, None, None
+        self.input = b""
+        self.conclude = None
+        self.on_output = None
+        self.folder = None
         self.set_exception(error)

@@ -121,7 +121,8 @@ def decode_result(
     """
     # The next call would upload a `Path`, and so a file of the miner's choice.
     classes = {name: kind for name, kind in classes.items() if kind not in (Path, PosixPath)}
-    kind, body = output[8:9], output[9:]
+    kind = output[8:9]
+    body = output[9:]
     if output[:8] != OUTPUT_MAGIC or kind not in (b"V", b"X", b"G"):
         raise MalformedResult(
             "malformed result: the header is wrong; did the function write to descriptor 1?"

@@ -30,7 +30,8 @@ AMBIGUOUS: Final = (
 
 def positions_finisher(name: str, call: Call) -> Callable[[Any, bytes], Any]:
     """Return a function that takes a call's result and its encoding, and widens or warns of its positions."""
-    passes, classes = call.passes_positions, {SimpleNamespace, *call.classes.values()}
+    passes = call.passes_positions
+    classes = {SimpleNamespace, *call.classes.values()}
     widens = call.runtime == SCIENCE.runtime and not (
         any(_marks_of_function(call.pieces[0])[:2]) or any(marks(call.pieces[-1], call.pieces[1:-1])[:2])
     )
@@ -59,7 +60,8 @@ def _marks_of_function(head: bytes) -> tuple[bool, ...]:
 
 def _changed(result: Any, change: Callable[[Any], Any], classes: Collection[type]) -> Any:
     """Apply `change` to the 32-bit arrays, scalars, columns and indexes of a result, in place if possible."""
-    np, pd = sys.modules["numpy"], sys.modules.get("pandas")
+    np = sys.modules["numpy"]
+    pd = sys.modules.get("pandas")
 
     seen: dict[int, object] = {}
 

@@ -199,7 +199,8 @@ def install_copy(name: str, fetch: Callable[[Path, Progress], None], progress: P
     RuntimeProblem
         If the copy is unavailable, cannot be stored or is not the pinned program.
     """
-    pin, folder = pinned(name), runtimes_folder()
+    pin = pinned(name)
+    folder = runtimes_folder()
     try:
         with locked(pin, folder, progress):
             with suppress(RuntimeMissing, RuntimeDamaged):

@@ -77,12 +77,14 @@ def snapshot(
     """Initialise the interpreter and snapshot it at the point where units start."""
     files = {pin.library_path: library}
     files |= {f"noria/noria_guest/{name}": text for name, text in guest_sources("guest").items()}
-    start, entry = START, ENTRY
+    start = START
+    entry = ENTRY
     if pin.name == SCIENCE:
         sources = guest_sources("science_guest")
         files |= {f"noria/noria_work/science_guest/{name}": text for name, text in sources.items()}
         files["noria/noria_work/__init__.py"] = b""
-        start, entry = SCIENCE_START.format(preload=pin.preload), SCIENCE_ENTRY
+        start = SCIENCE_START.format(preload=pin.preload)
+        entry = SCIENCE_ENTRY
     changes = (pin.cut, pin.constructors, pin.words, pin.padded, pin.constants, pin.data, pin.hosted)
     try:
         return take_snapshot(module, files, [start], entry, *changes, called=called, record=record)

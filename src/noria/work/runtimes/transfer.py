@@ -36,7 +36,8 @@ def export_runtime(name: str, target: Path, *, folder: Path | None = None) -> Pa
     RuntimeProblem
         If the runtime is missing or damaged, or the file cannot be written.
     """
-    runtime, pin = installed(name, folder), pinned(name)
+    runtime = installed(name, folder)
+    pin = pinned(name)
     try:
         if target.is_dir():
             target /= f"noria-{runtime.path.stem}.tar.gz"

@@ -45,11 +45,14 @@ class Candidate:
 
     def __init__(self, home: MineFolder, member: Member) -> None:
         self.member = member
-        self._home, self._node, self._identity = home, NodeFolder(home.node), home.identity()
+        self._home = home
+        self._node = NodeFolder(home.node)
+        self._identity = home.identity()
         self._peer_id = peer_id(self._node.seed())
 
     async def __aenter__(self) -> Self:
-        member, identity = self.member, self._identity
+        member = self.member
+        identity = self._identity
         with ExitStack() as stack:
             peers = stack.enter_context(listen(member.host, member.port, "--port"))
             self.rpc_listener = stack.enter_context(listen(member.host, member.rpc_port, "--rpc-port"))

@@ -110,7 +110,8 @@ async def create_group(
                 own.member = replace(own.member, code=code, group_key=group_key)
             own.save(member.name)
             invitation = own.member.invitation()
-            keys, science = own.member.group_keys(), member.science
+            keys = own.member.group_keys()
+            science = member.science
             lobby = Lobby(
                 member.name,
                 keys,
@@ -141,7 +142,9 @@ def first_invitation(folder: Path, member: Member) -> Issued | None:
 async def _gather(
     lobby: Lobby, own: Candidate, machines: int | None, has_runtime: Callable[[], bool], wait_seconds: float
 ) -> None:
-    end, progress, host = time.monotonic() + wait_seconds, Progress(), own.seat.machine.name
+    end = time.monotonic() + wait_seconds
+    progress = Progress()
+    host = own.seat.machine.name
     while True:
         if machines is None and select.select([sys.stdin], [], [], 0)[0]:
             if not sys.stdin.readline():

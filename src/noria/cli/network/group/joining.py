@@ -81,7 +81,8 @@ async def join_group(home: MineFolder, member: Member, invitation: Invitation, w
 
 
 async def _check(inviter: Inviter, own: Candidate) -> None:
-    running, machine = inviter.welcome.running, inviter.welcome.machine
+    running = inviter.welcome.running
+    machine = inviter.welcome.machine
     if problem := inviter.version_problem():
         # Founders must compute the same genesis. Later, the members can upgrade one by one.
         if running is None:

@@ -138,14 +138,16 @@ async def _leave(url: str, account: PrivateKey) -> str:
         epoch_seconds = access.facts.epoch_seconds
         if time.time() - (await access.head()).timestamp > STILL_EPOCHS * epoch_seconds:
             return "its node has no recent block"
-        voters, progress = await _voters(access), Progress()
+        voters = await _voters(access)
+        progress = Progress()
         if voters == {account.address}:
             return ""
         if (bond := await read_bond(access, account.address)) is not None and bond.wei:
             progress("unbonding this machine's miner")
             await leave_registry(url, account)
         limit_seconds = LEAVING_EPOCHS * epoch_seconds
-        end, usual = time.monotonic() + limit_seconds, format_duration(limit_seconds / 2)
+        end = time.monotonic() + limit_seconds
+        usual = format_duration(limit_seconds / 2)
         while account.address in await _voters(access):
             if time.monotonic() > end:
                 raise CommandError(f"finality still needs its votes after {format_duration(limit_seconds)}")

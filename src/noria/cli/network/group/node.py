@@ -44,7 +44,9 @@ class _StateReporter(EventReporter):
 
     def __init__(self, folder: Path, *, is_quiet: bool) -> None:
         super().__init__(as_json=False)
-        self._folder, self._is_quiet, self._was_paid = folder, is_quiet, False
+        self._folder = folder
+        self._is_quiet = is_quiet
+        self._was_paid = False
         self.record(NodeState())
 
     def record(self, state: NodeState) -> None:
@@ -74,7 +76,8 @@ class _MemberNode(MinerNode):
 
     @asynccontextmanager
     async def methods(self, full: FullNode) -> AsyncIterator[Registry]:
-        issued, fund = IssuedInvitations(self.home.path), self.target.fund
+        issued = IssuedInvitations(self.home.path)
+        fund = self.target.fund
         reception = Reception(
             full, self.member.group_keys(), self.member.port, issued, native=self.member.is_native
         )
@@ -114,7 +117,8 @@ def run_member(folder: Path, member: Member, *, is_quiet: bool) -> None:
 def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_network: bool) -> MinerNode:
     listen(member.host, member.port, "--port").close()
     listen(member.host, member.rpc_port, "--rpc-port").close()
-    identity, sponsors = home.identity(), tuple(filter(None, [member.sponsor()]))
+    identity = home.identity()
+    sponsors = tuple(filter(None, [member.sponsor()]))
     spec = NodeFolder(home.node).specification(None)
     target = NetworkTarget(
         None, spec, tuple(home.settings().bootstrap), None, member.old_fund(spec), sponsors

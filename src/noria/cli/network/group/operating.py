@@ -35,7 +35,8 @@ from noria.primitives.disk.storage_faults import write_problem
 
 def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
     """Print the group's state as this machine's node sees it."""
-    pid, state = running_pid(folder), load_state(folder)
+    pid = running_pid(folder)
+    state = load_state(folder)
     found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
     found["native"] = member.runs_native
     if not has_chain(folder):
@@ -118,7 +119,8 @@ def down(folder: Path, member: Member, *, remove: bool, is_named: bool, is_sure:
 
 def _ask(url: str) -> dict[str, Any]:
     node = Endpoint(url)
-    at, miners = node.call("noria_status"), process.miner_count(url)
+    at = node.call("noria_status")
+    miners = process.miner_count(url)
     peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     head = node.call("eth_getBlockByNumber", "latest", False)
     return {

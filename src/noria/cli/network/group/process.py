@@ -157,7 +157,8 @@ def miner_count(url: str) -> int:
 
 def _report_relays(node: Endpoint) -> None:
     """Wait for the first relay if this machine is behind a router, and print the result."""
-    progress, end = Progress(), time.monotonic() + RELAY_SECONDS
+    progress = Progress()
+    end = time.monotonic() + RELAY_SECONDS
     while (found := node.call("noria_status")["reachability"])["state"] == "private":
         if found.get("relays"):
             say(f"This machine is {found['summary']}.")
@@ -188,11 +189,15 @@ def _launch(folder: Path, autostart: Autostart) -> subprocess.Popen[bytes] | Non
 
 def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
     """Print the node's progress until it mines, or until it is clear that all other machines are away."""
-    progress, last, since, has_run = Progress(), NodeState(), time.monotonic(), False
+    progress = Progress()
+    last = NodeState()
+    since = time.monotonic()
+    has_run = False
     try:
         while True:
             has_exited = child is not None and child.poll() is not None
-            is_running, state = running_pid(folder) is not None, load_state(folder)
+            is_running = running_pid(folder) is not None
+            state = load_state(folder)
             if state.event == "error":
                 raise CommandError(state.text)
             if not is_running and (has_run or has_exited):
@@ -200,7 +205,8 @@ def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
                 raise CommandError(f"the node has exited ({reason}): see {command_for('logs', folder)}")
             has_run = is_running
             if state != last:
-                last, since = state, time.monotonic()
+                last = state
+                since = time.monotonic()
             waited = time.monotonic() - since
             if state.event == "registered" or (state.event == "alone" and waited > ALONE_SECONDS):
                 return state

@@ -45,7 +45,9 @@ HANDOVER_TRIES: Final = 30
 
 def select_own_network(folder: Path, member: Member, genesis_root: bytes, others: Sequence[str] = ()) -> None:
     """Make this user's clients use the member's own node first, also to fill their wallet."""
-    line, urls, own = Invitation("127.0.0.1", member.rpc_port, member.code).line, [member.url], None
+    line = Invitation("127.0.0.1", member.rpc_port, member.code).line
+    urls = [member.url]
+    own = None
     with suppress(GroupError):
         line = member.invitation().line
         if member.host == EVERYWHERE:
@@ -99,14 +101,17 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
     """Save a group's folder, have the invitation's issuer fill the wallet, and report the miners."""
     keys = GroupKeys(invitation.code)
     inviter = await _started(invitation, keys, wait_seconds)
-    name, running = inviter.welcome.group, inviter.welcome.running
+    name = inviter.welcome.group
+    running = inviter.welcome.running
     assert running is not None
     spec, peers = inviter.running_chain()
     for problem in filter(None, (inviter.clock_problem(), inviter.version_problem())):
         warn(problem)
     await inviter.check_peer_port()
-    url, wallet = f"http://{inviter.host}:{invitation.port}", open_wallet()
-    folder, admission = save_folder(spec, peers), inviter.welcome.admission
+    url = f"http://{inviter.host}:{invitation.port}"
+    wallet = open_wallet()
+    folder = save_folder(spec, peers)
+    admission = inviter.welcome.admission
     network = GroupNetwork(
         name,
         running.genesis_root,
@@ -115,7 +120,8 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
         keys.fund.secret if keys.fund.address in spec.alloc else b"",
         sponsor=parse_invitation(inviter.issuer_line()).sponsor() if admission else None,
     )
-    left, refusal = FAUCET_WEI if admission is None else int(admission.left_wei), None
+    left = FAUCET_WEI if admission is None else int(admission.left_wei)
+    refusal = None
     async with RpcAccess(url) as rpc, AsyncExitStack() as stack:
         light = None
         try:
@@ -136,7 +142,8 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
             except GroupDeclines as error:
                 refusal = str(error)
             else:
-                balance, left = Wei(balance + amount), left - amount
+                balance = Wei(balance + amount)
+                left = left - amount
         # Only a native group waits for the block. The issuer finishes an admission alone.
         await asyncio.wait([admitting], timeout=None if inviter.welcome.native else REQUEST_SECONDS)
         if admitting.done() and (reason := admitting.result()) and inviter.welcome.native:
@@ -162,7 +169,9 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
 
 async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float) -> Inviter:
     """Greet the inviting machine, and wait if its lobby is still open."""
-    loop, progress, tries = asyncio.get_running_loop(), Progress(), 0
+    loop = asyncio.get_running_loop()
+    progress = Progress()
+    tries = 0
     end = loop.time() + wait_seconds
     while loop.time() < end:
         try:

@@ -15,7 +15,8 @@ HALTED_SECONDS: Final = 300
 
 def coming_forks(forks: Mapping[str, int], head_seconds: int | None) -> list[str]:
     """Return a sentence for each time at which forks are still to begin."""
-    now, lines = time.time(), []
+    now = time.time()
+    lines = []
     for seconds in sorted({each for each in forks.values() if each > (head_seconds or now)}):
         names = ", ".join(name for name, each in forks.items() if each == seconds)
         when = f"in {format_duration(seconds - now)}" if seconds > now else "with the next block"
@@ -28,7 +29,8 @@ def fork_problems(forks: Mapping[str, int], head_seconds: int | None, command: s
 
     `head_seconds` is the time of the head of a node that is not catching up, or None.
     """
-    now, found = time.time(), []
+    now = time.time()
+    found = []
     if head_seconds is not None and now - head_seconds >= HALTED_SECONDS:
         halted = f"the chain has had no block for {format_duration(now - head_seconds)}"
         if WAGES not in forks:

@@ -69,7 +69,8 @@ def without_coming(own: ChainSpec, newest_seconds: int) -> ChainSpec:
 
 def outcome(before: ChainSpec, after: ChainSpec, *, cancel: bool) -> str:
     """Say in one sentence what a command has achieved."""
-    old, new = upgrades_of(before), upgrades_of(after)
+    old = upgrades_of(before)
+    new = upgrades_of(after)
     if cancel:
         gone = " and ".join(map(str, old[len(new) :]))
         return f"{after.name} no longer has {gone}." if gone else f"{after.name} has no fork to cancel."

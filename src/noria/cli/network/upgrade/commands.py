@@ -92,7 +92,8 @@ def _seconds(at: str | None, cancel: bool) -> int | None:
 
 def parse_time(text: str, now_seconds: float) -> int:
     """Return the Unix seconds of ``--at``, or raise `BadArgument`."""
-    text, example = text.strip(), format_iso_time(now_seconds + DAY_SECONDS)
+    text = text.strip()
+    example = format_iso_time(now_seconds + DAY_SECONDS)
     if re.fullmatch("[0-9]{9,20}", text):
         seconds = int(text)
     else:

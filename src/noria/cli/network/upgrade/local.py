@@ -27,7 +27,8 @@ def upgrade_local(folder: Path, seconds: int | None, *, cancel: bool) -> None:
     """Change the schedule of all nodes, and restart those that ran. `seconds` is the value of ``--at``."""
     network = load_network(folder.absolute())
     with one_at_a_time(network.folder):
-        own, paths = ChainSpec.load(network.spec, is_stored=True), map(network.node_folder, network.nodes)
+        own = ChainSpec.load(network.spec, is_stored=True)
+        paths = map(network.node_folder, network.nodes)
         chains = [StoredChain(path) for path in paths if (path / SPEC_FILE).exists()]
         # An interrupted run may have changed some nodes. The network's own file changes last.
         others = {chain.node.path.name: chain.spec for chain in chains}

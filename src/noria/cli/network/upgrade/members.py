@@ -74,7 +74,8 @@ async def ask_members(chain: StoredChain, bootstrap: Sequence[str], url: str | N
 
     `url` belongs to this machine's node, or is None if that is stopped.
     """
-    own, known = peer_id(chain.node.seed()), (*read_known_peers(chain.node.known_peers), *bootstrap)
+    own = peer_id(chain.node.seed())
+    known = (*read_known_peers(chain.node.known_peers), *bootstrap)
     contacts = [
         replace(each, addresses=(*(text for text in known if peer_of(text) == each.peer), *each.addresses))
         for each in await _contacts(chain, url)
@@ -89,7 +90,8 @@ async def ask_members(chain: StoredChain, bootstrap: Sequence[str], url: str | N
 
 
 async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) -> Answer:
-    peer, socket = PeerId(contact.peer), next(filter(None, map(socket_of, contact.addresses)), None)
+    peer = PeerId(contact.peer)
+    socket = next(filter(None, map(socket_of, contact.addresses)), None)
     answer = Answer(f"peer {peer}")
     if socket is not None:
         answer = Answer(str(socket), socket.text(peer))
@@ -116,7 +118,9 @@ async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) 
 async def _head_seconds(
     transport: Transport, chain: StoredChain, peer: PeerId, spec: ChainSpec | None
 ) -> int:
-    root, topics, now = chain.genesis_root, chain_topics(chain.genesis_root), int(time.time())
+    root = chain.genesis_root
+    topics = chain_topics(chain.genesis_root)
+    now = int(time.time())
     # The member would warn of this short-lived peer if it reported any schedule but the member's own.
     forks = None if spec is None else fork_id(upgrades_of(spec), now)
     request = encode_status(PeerStatus(root, 0, root, 0, 0, root, 1000 * now, forks))

@@ -199,13 +199,17 @@ def doubt_about(column: Column, kind: str) -> str | None:
         return None
     numbers = [form for form in _NUMBERS if form != "not_finite"]
     if _has_codes(column):
-        forms, remedy = ["code", "plus"], "write numbers without a leading zero or plus sign"
+        forms = ["code", "plus"]
+        remedy = "write numbers without a leading zero or plus sign"
     elif column.count(numbers) or column.count(["quantity"]) * 2 >= column.values:
-        forms, remedy = [*numbers, "quantity"], "write only plain numbers such as -1234.5 in the column"
+        forms = [*numbers, "quantity"]
+        remedy = "write only plain numbers such as -1234.5 in the column"
     elif "truth" in column.seen or column.count(["foreign_truth"]) == column.values:
-        forms, remedy = ["truth", "foreign_truth"], "write only TRUE and FALSE in the column"
+        forms = ["truth", "foreign_truth"]
+        remedy = "write only TRUE and FALSE in the column"
     elif "missing" in column.seen:
-        forms, remedy = ["missing"], "leave the cell empty if its value is missing"
+        forms = ["missing"]
+        remedy = "leave the cell empty if its value is missing"
     else:
         return None
     return (

@@ -182,8 +182,11 @@ class _Document:
     """A streaming JSON reader that keeps one element in memory at a time."""
 
     def __init__(self, stream: TextIO, name: str, encoding: str) -> None:
-        self._stream, self._name, self._encoding = stream, name, encoding
-        self._text, self._at = "", 0
+        self._stream = stream
+        self._name = name
+        self._encoding = encoding
+        self._text = ""
+        self._at = 0
         self._at_eof = False
 
     def next(self) -> str:
@@ -234,7 +237,8 @@ class _Document:
         except UnicodeDecodeError:
             raise wrong_encoding(self._name, self._encoding) from None
         self._at_eof = not text
-        self._text, self._at = self._text[self._at :] + text, 0
+        self._text = self._text[self._at :] + text
+        self._at = 0
 
 
 def _parsed(data: bytes) -> Arguments | MalformedLine:

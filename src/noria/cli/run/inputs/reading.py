@@ -309,14 +309,16 @@ class _PushbackReader(io.BufferedReader):
 
 class _Joined(io.RawIOBase):
     def __init__(self, head: bytes, stream: BinaryIO) -> None:
-        self._head, self._stream = head, stream
+        self._head = head
+        self._stream = stream
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
         if self._head:
-            data, self._head = self._head[: len(buffer)], self._head[len(buffer) :]
+            data = self._head[: len(buffer)]
+            self._head = self._head[len(buffer) :]
         else:
             # Read only the available bytes, so that a line never waits for the next one.
             data = self._stream.read1(len(buffer))  # type: ignore[attr-defined]

@@ -81,7 +81,9 @@ class Table:
         decimal: str | None = None,
         layout: TableLayout | None = None,
     ) -> None:
-        self._stream, self._name, self._encoding = stream, name, encoding
+        self._stream = stream
+        self._name = name
+        self._encoding = encoding
         self._start = stream.tell()
         with as_text(stream, encoding) as text:
             sample = self._decoded(lambda: text.read(SAMPLE_CHARACTERS))

@@ -77,9 +77,12 @@ class LightAccess:
         warn: Callable[[str], None],
         wall: Callable[[], float] = time.time,
     ) -> None:
-        self._rules, self._wall = network.rules, wall
-        self.url, self.facts = str(network.path), _facts(network, int(wall()))
-        self.chain_id, self.genesis_root = network.spec.chain_id, network.rules.genesis_root
+        self._rules = network.rules
+        self._wall = wall
+        self.url = str(network.path)
+        self.facts = _facts(network, int(wall()))
+        self.chain_id = network.spec.chain_id
+        self.genesis_root = network.rules.genesis_root
         self.nodes = Nodes(transport, self.genesis_root, network.peers, warn)
         self._tracker = ChainTracker(network, memory, self.nodes, wall)
         self._reads = ProvenReads(self.nodes, network.verifier)

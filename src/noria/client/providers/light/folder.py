@@ -45,8 +45,10 @@ class NetworkFolder:
 
 def read_folder(path: Path) -> NetworkFolder:
     """Read a network's folder, or raise `NoNode`, `SpecError` or `InvalidCheckpoint`."""
-    peers, spec = read_peers(path / PEERS_FILE), ChainSpec.load(path / SPEC_FILE)
-    checkpoint, genesis = read_checkpoint(path / "checkpoint"), spec.engine_json()
+    peers = read_peers(path / PEERS_FILE)
+    spec = ChainSpec.load(path / SPEC_FILE)
+    checkpoint = read_checkpoint(path / "checkpoint")
+    genesis = spec.engine_json()
     header = _genesis_header(genesis)
     rules = chain_rules(spec, header)
     anchor = genesis_anchor(rules, spec, header.rlp())

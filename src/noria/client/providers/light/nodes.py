@@ -95,14 +95,18 @@ class Nodes:
         named: Sequence[str],
         warn: Callable[[str], None],
     ) -> None:
-        self.transport, self.topics = transport, chain_topics(genesis_root)
+        self.transport = transport
+        self.topics = chain_topics(genesis_root)
         self.voters: Collection[PeerId] = ()
         self.active: list[Node] = []
         self.liars: dict[PeerId, str] = {}
-        self._protocol, self._named, self._warn = light_protocol(genesis_root).name, named, warn
+        self._protocol = light_protocol(genesis_root).name
+        self._named = named
+        self._warn = warn
         self._known: dict[str, Node] = {}
         self._tasks = BackgroundTasks("light-nodes", expected=(Unanswered,))
-        self._rate, self._slots = RateLimit(QUERIES), asyncio.Semaphore(QUERIES_OPEN)
+        self._rate = RateLimit(QUERIES)
+        self._slots = asyncio.Semaphore(QUERIES_OPEN)
         self._now = asyncio.get_running_loop().time
         self.add(named)
 
@@ -168,7 +172,8 @@ class Nodes:
             contact = MinerContact(node.peer, (node.socket.text(node.peer),))
             await dial_miner(self.transport, contact, "the expected one")
             if node in self._unused():
-                node.refusals, node.tip = 0, None
+                node.refusals = 0
+                node.tip = None
                 self.active.append(node)
                 self._tasks.spawn(self._learn_from(node))
                 await follow(node)
@@ -196,7 +201,8 @@ class Nodes:
                 node.task.cancel()
 
     def _fail(self, node: Node, problem: str) -> None:
-        node.failures, node.problem = node.failures + 1, problem
+        node.failures = node.failures + 1
+        node.problem = problem
         node.rests_until = self._now() + min(node.failures, REST_SECONDS_MAX)
         self._release(node)
 
@@ -258,7 +264,8 @@ class Nodes:
         async def attempt(node: Node) -> _T:
             with self.judging(node):
                 value = await asyncio.to_thread(check, await self.request(node, query, kind))
-            node.refusals, node.problem = 0, ""
+            node.refusals = 0
+            node.problem = ""
             self.active.sort(key=lambda other: other is not node)
             return value
 

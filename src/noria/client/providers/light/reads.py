@@ -47,7 +47,8 @@ class ProvenReads:
     """Every method returns a verified value or raises `ChainAccessError`."""
 
     def __init__(self, nodes: Nodes, verifier: CallVerifier) -> None:
-        self._nodes, self._verifier = nodes, verifier
+        self._nodes = nodes
+        self._verifier = verifier
         self._headers: dict[bytes, Header] = {}
         self._accounts: dict[bytes, Account] = {}
         self._bodies: dict[bytes, Body] = {}
@@ -72,7 +73,8 @@ class ProvenReads:
             return None
         if (link := chain.at(number)) is not None:
             return await self.header(link.payload_hash)
-        head, slot = await self.header(chain.confirmed.payload_hash), (number % HISTORY_BLOCKS).to_bytes(32)
+        head = await self.header(chain.confirmed.payload_hash)
+        slot = (number % HISTORY_BLOCKS).to_bytes(32)
         _, (block,) = await self._state(head, BLOCK_HASHES, [slot])
         return await self.header(block) if any(block) else None
 
@@ -157,7 +159,8 @@ class ProvenReads:
                 raise FalseProof(f"its receipts do not fit block {header.number}")
             return body
 
-        block, name = Hash32(header.hash), Hash32(transaction.hash)
+        block = Hash32(header.hash)
+        name = Hash32(transaction.hash)
         if (body := self._bodies.get(block)) is None:
             body = await self._nodes.prove(messages.GetBody(block), Body, check)
         _keep(self._bodies, block, body, BODIES_CACHED)
@@ -166,7 +169,8 @@ class ProvenReads:
         index = body.transactions.index(transaction.raw)
         status, total, _, logs = _receipt_fields(body.receipts[index])
         before = _receipt_fields(body.receipts[index - 1])[1] if index else b""
-        gas, base_fee = int.from_bytes(total) - int.from_bytes(before), header.base_fee_per_gas
+        gas = int.from_bytes(total) - int.from_bytes(before)
+        base_fee = header.base_fee_per_gas
         fee = Wei(gas * (base_fee + (transaction.effective_tip(base_fee) or 0)))
         events = tuple(EventLog(at, tuple(topics), data, header.number, name) for at, topics, data in logs)
         return TransactionResult(name, header.number, block, bool(status), gas, fee, events)

@@ -15,7 +15,9 @@ class LightSender:
     """Sends a job's transactions through a light client."""
 
     def __init__(self, access: LightAccess, key: PrivateKey) -> None:
-        self._access, self._sender, self.address = access, TransactionSender(access, key), key.address
+        self._access = access
+        self._sender = TransactionSender(access, key)
+        self.address = key.address
 
     async def send_call(
         self, to: Address, data: bytes, value: int = 0, *, gas: int | None = None

@@ -51,13 +51,18 @@ class ChainTracker:
     def __init__(
         self, network: NetworkFolder, memory: Memory, nodes: Nodes, wall: Callable[[], float]
     ) -> None:
-        self._network, self._memory, self._nodes, self._wall = network, memory, nodes, wall
+        self._network = network
+        self._memory = memory
+        self._nodes = nodes
+        self._wall = wall
         self._follower = _Follower(network.rules, nodes.transport, wall)
         self._follower.accuse = nodes.accuse
         self._known = memory.anchor(network.rules)
         self.chain = HeaderChain(network.rules, self._known or network.genesis)
         self._tasks = BackgroundTasks("light-tracker")
-        self._anchored, self._changed, self._caught_up = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._anchored = asyncio.Event()
+        self._changed = asyncio.Event()
+        self._caught_up = asyncio.Event()
         self._serving: set[Node] = set()
         self._problem: LightError | None = None
 
@@ -124,7 +129,9 @@ class ChainTracker:
 
     async def _anchor(self) -> None:
         """Move to the newest final checkpoint."""
-        nodes, network, was_trusted = self._nodes, self._network, self._is_trusted()
+        nodes = self._nodes
+        network = self._network
+        was_trusted = self._is_trusted()
         # Without a recent checkpoint the named nodes vote, so the slow ones must be heard too.
         nodes.voters = () if was_trusted else set(map(peer_of, network.peers))
         try:
@@ -192,7 +199,8 @@ class ChainTracker:
 
     async def _poll(self, node: Node, seen: bytes | None) -> bytes:
         """Verify a node's branch up to its head, and return the root that it calls its head."""
-        branch, reached = self.chain, 0
+        branch = self.chain
+        reached = 0
         while True:
             answer = await self._nodes.request(node, GetHeaders(_locator(branch), seen), Headers)
             if not is_recent(branch.rules, branch.anchor.keys_epoch, self._wall()):
@@ -203,7 +211,8 @@ class ChainTracker:
                 self._adopt(candidate)
             if len(answer.headers) < PAGE_HEADERS or branch.last.height <= reached:
                 break
-            reached, seen = branch.last.height, None
+            reached = branch.last.height
+            seen = None
         node.tip = answer.tip
         self._caught_up.set()
         is_behind = answer.height + BEHIND_BLOCKS < self.chain.confirmed.height

@@ -33,7 +33,10 @@ class Transactions:
     """The transactions of one light client."""
 
     def __init__(self, nodes: Nodes, tracker: ChainTracker, reads: ProvenReads, chain_id: int) -> None:
-        self._nodes, self._tracker, self._reads, self._chain_id = nodes, tracker, reads, chain_id
+        self._nodes = nodes
+        self._tracker = tracker
+        self._reads = reads
+        self._chain_id = chain_id
         self._sent: dict[bytes, Transaction] = {}
         self._broadcast: set[bytes] = set()
         self._repeats = 0
@@ -53,7 +56,8 @@ class Transactions:
                 raise FalseProof("it shows a pending transaction of another account or chain")
             return {each.nonce: each.raw for each in found}
 
-        answers, nonce = await self._nodes.gather(ask), first
+        answers = await self._nodes.gather(ask)
+        nonce = first
         while shown := [answer[nonce] for answer in answers if nonce in answer]:
             if len(shown) < len(answers) and len(shown[0]) <= TRANSACTION_BYTES_MAX:
                 # A node that kept this transaction to itself would block all later ones.
@@ -134,13 +138,15 @@ class Transactions:
         async def is_used(number: int) -> bool:
             return number > 0 and await self._nonce_at(chain, number, transaction.sender) > transaction.nonce
 
-        high, step = chain.confirmed.height, 1
+        high = chain.confirmed.height
+        step = 1
         if not await is_used(high):
             return None
         self._repeats = 0
         # The block is usually the newest, and nodes delete old states. So search backwards, then bisect.
         while await is_used(low := high - step):
-            high, step = low, 2 * step
+            high = low
+            step = 2 * step
         while high - low > 1:
             middle = (low + high) // 2
             low, high = (low, middle) if await is_used(middle) else (middle, high)

@@ -41,7 +41,10 @@ class BatchArchive:
     def __init__(
         self, journal: MinerJournal, uploads: UploadStore, work: WorkArchive, signer: ReceiptSigner
     ) -> None:
-        self._journal, self._uploads, self._work, self._signer = journal, uploads, work, signer
+        self._journal = journal
+        self._uploads = uploads
+        self._work = work
+        self._signer = signer
 
     async def build(
         self, assignment: AssignmentRecord, first: int, count: int

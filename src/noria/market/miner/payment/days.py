@@ -127,7 +127,8 @@ def _of_assignment(
 
 
 def _add_change(stored: str | None, *columns: Any) -> str:
-    old, new = _of_assignment(*columns[: len(_COLUMNS)]), _of_assignment(*columns[len(_COLUMNS) :])
+    old = _of_assignment(*columns[: len(_COLUMNS)])
+    new = _of_assignment(*columns[len(_COLUMNS) :])
     return _sum(_decode(stored), new, DaySums(*(-value for value in old)))
 
 

@@ -70,10 +70,14 @@ class RefundDuty:
         rules: MarketRules,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._access, self._sender, self._rules, self._clock = access, sender, rules, clock
+        self._access = access
+        self._sender = sender
+        self._rules = rules
+        self._clock = clock
         self._watched: dict[int, _Watch] = {}
         self._count = 0
-        self._given_wei, self._given_since = 0, clock()
+        self._given_wei = 0
+        self._given_since = clock()
 
     async def run(self) -> None:
         """Step at each new block, until cancelled."""
@@ -110,7 +114,8 @@ class RefundDuty:
             if found is None:
                 return
             if found.job.state is not watch.state:
-                watch.state, watch.since = found.job.state, head.number
+                watch.state = found.job.state
+                watch.since = head.number
             if found.job.state is not JobState.ENDED:
                 await self._advance(found, watch, head)
             elif watch.since <= await self._access.finalised_number():
@@ -123,9 +128,11 @@ class RefundDuty:
         job = found.job
         miners = [assignment.miner for assignment in found.assignments]
         is_own = self._sender.address in miners
-        due, call = found.refund_block, refund_call(job.number)
+        due = found.refund_block
+        call = refund_call(job.number)
         if job.state is JobState.ASSIGNED and 0 < job.deadline <= head.timestamp:
-            due, call = watch.since, close_call(job.number)
+            due = watch.since
+            call = close_call(job.number)
         elif due is None or (job.state is JobState.OPEN and head.number < due):
             watch.since = head.number
             if is_own or job.state is JobState.OPEN:

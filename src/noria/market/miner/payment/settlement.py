@@ -81,9 +81,14 @@ class Settler:
         batches: Sequence[BatchRecord],
         on_refresh: Callable[[], None],
     ) -> None:
-        self.assignment, self.finished = assignment, False
-        self._journal, self._archive, self._access = context.journal, context.archive, context.access
-        self._chain, self._domain, self._rules = context.chain, context.domain, context.rules
+        self.assignment = assignment
+        self.finished = False
+        self._journal = context.journal
+        self._archive = context.archive
+        self._access = context.access
+        self._chain = context.chain
+        self._domain = context.domain
+        self._rules = context.rules
         self._clock = context.clock
         self.interval = CommitInterval(context.commit_seconds, context.clock())
         self.is_stopping = False
@@ -150,7 +155,8 @@ class Settler:
 
     async def _refresh(self) -> bool:
         """Update the assignment from the chain; return whether it exists there and is unfinished."""
-        assignment, record = self.assignment, self.assignment.record
+        assignment = self.assignment
+        record = self.assignment.record
         head = await self._access.head()
         assignment.has_wages = await self._chain.has_wages()
         job = await self._chain.job(record.job)
@@ -158,8 +164,10 @@ class Settler:
         if job is None or on_chain is None or agreement_hash(job, on_chain) != record.agreement_hash:
             await self._handle_missing(head.number)
             return False
-        assignment.is_canonical, self._gone_block = True, None
-        assignment.job, assignment.on_chain = job, on_chain
+        assignment.is_canonical = True
+        self._gone_block = None
+        assignment.job = job
+        assignment.on_chain = on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
             assignment.closing = True
         if on_chain.next_index > record.next_index:
@@ -193,7 +201,8 @@ class Settler:
             await self._finish("ended")
 
     async def _finish(self, state: str) -> None:
-        assignment, record = self.assignment, self.assignment.record
+        assignment = self.assignment
+        record = self.assignment.record
         lost = record.next_index - assignment.on_chain.next_index
         if lost > 0:
             reason = REORGANISED if state == "gone" else self._why_uncommitted
@@ -323,7 +332,8 @@ class Settler:
 
     async def _commit(self, record: BatchRecord, fuel: int) -> bool:
         """Commit a batch, which gets `fuel` paid; return whether that changed the chain."""
-        assignment, voucher = self.assignment, self.assignment.voucher
+        assignment = self.assignment
+        voucher = self.assignment.voucher
         approval = Signature(self._approvals[record.root]) if record.root in self._approvals else None
         if assignment.has_wages:
             if voucher is None or not fuel * assignment.price:
@@ -370,13 +380,16 @@ class Settler:
 
     async def _claim_payments(self) -> bool:
         """Count the income of committed batches, claim what is missing, and delete finally settled ones."""
-        assignment, record = self.assignment, self.assignment.record
+        assignment = self.assignment
+        record = self.assignment.record
         final = await self._access.finalised_number()
         head = (await self._access.head()).number
         approve: list[tuple[Hash32, Signature]] = []
         finalize: list[Hash32] = []
         credit: list[Hash32] = []
-        paid, credited, retired = record.paid, record.credited, False
+        paid = record.paid
+        credited = record.credited
+        retired = False
         for batch in [b for b in self._batches if b.end <= assignment.on_chain.next_index]:
             found = await self._chain.batch(batch.root)
             if found is None:
@@ -399,9 +412,13 @@ class Settler:
                 finalize.append(batch.root)
             elif batch.root in self._approvals and self._wants_late_approvals:
                 approve.append((batch.root, Signature(self._approvals[batch.root])))
-        assignment.paid, assignment.credited = paid, credited
-        job, k = record.job, record.k
-        approve, finalize, credit = approve[:LIST_MAX], finalize[:LIST_MAX], credit[:LIST_MAX]
+        assignment.paid = paid
+        assignment.credited = credited
+        job = record.job
+        k = record.k
+        approve = approve[:LIST_MAX]
+        finalize = finalize[:LIST_MAX]
+        credit = credit[:LIST_MAX]
         if approve and await self._is_worth_paying([root for root, _ in approve]):
             result = await self._chain.approve(job, k, approve)
             if await self._record_transaction(result, "approve", [root for root, _ in approve]):
@@ -422,7 +439,8 @@ class Settler:
 
     async def _credit(self, roots: Sequence[Hash32], head: int) -> bool:
         """Claim credit if the assignment's net income covers the gas; return whether the call succeeded."""
-        assignment, record = self.assignment, self.assignment.record
+        assignment = self.assignment
+        record = self.assignment.record
         left = self._income(assignment.paid // assignment.price if assignment.price else 0) - record.gas
         if not covers(left, credit_gas(len(roots)), await self._chain.gas_price()):
             for root in roots:

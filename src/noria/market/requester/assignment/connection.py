@@ -172,7 +172,8 @@ class Connection:
 
     async def connect(self, contact: MinerContact) -> None:
         """Connect to the miner's peer, or raise `NotReachable`."""
-        self._peer, self._contact = await dial_miner(self._transport, contact), contact
+        self._peer = await dial_miner(self._transport, contact)
+        self._contact = contact
 
     def disconnected(self) -> None:
         """Mark the connection as lost."""
@@ -219,7 +220,8 @@ class Connection:
 
         Relays cut circuits routinely. The miner keeps the session, so streams and transfers just continue.
         """
-        peer, redials = PeerId(self._contact.peer), REDIALS_MAX if self._contact.relays else 0
+        peer = PeerId(self._contact.peer)
+        redials = REDIALS_MAX if self._contact.relays else 0
         while True:
             try:
                 return await request_with_retry(
@@ -235,7 +237,8 @@ class Connection:
     async def _throttle(self) -> None:
         now = self._clock()
         grown = self._tokens + (now - self._filled_at) * REQUESTS_PER_SECOND
-        self._tokens, self._filled_at = min(REQUESTS_AT_ONCE, grown) - 1.0, now
+        self._tokens = min(REQUESTS_AT_ONCE, grown) - 1.0
+        self._filled_at = now
         if self._tokens < 0:
             await asyncio.sleep(-self._tokens / REQUESTS_PER_SECOND)
 

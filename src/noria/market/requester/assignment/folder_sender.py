@@ -29,7 +29,8 @@ class ChunkTransfer:
     """Moves chunks to or from one miner, as many at once as the line carries."""
 
     def __init__(self, connection: Connection, claimant: Claimant) -> None:
-        self._connection, self._claimant = connection, claimant
+        self._connection = connection
+        self._claimant = claimant
         self._window = 2
 
     async def open(self, folder: Folder, *, asks_first: bool) -> dict[BlobId, int]:
@@ -87,11 +88,14 @@ class FolderSender:
     """Uploads the folders of one assignment, one at a time, and hands the outcome back to it."""
 
     def __init__(self, assignment: AssignmentState, connection: Connection) -> None:
-        self._assignment, self._transfer = assignment, ChunkTransfer(connection, assignment.claimant)
+        self._assignment = assignment
+        self._transfer = ChunkTransfer(connection, assignment.claimant)
 
     async def send(self, source: FolderSource) -> None:
         """Upload a folder, for as long as a unit waits for it. A failure of the session is raised."""
-        assignment, folders, folder = self._assignment, self._assignment.folders, source.folder
+        assignment = self._assignment
+        folders = self._assignment.folders
+        folder = source.folder
         try:
             await self._upload(source)
         except ChunkUnavailable as error:
@@ -111,7 +115,9 @@ class FolderSender:
             folders.sent_bytes = folders.total_bytes = 0
 
     async def _upload(self, source: FolderSource) -> None:
-        assignment, transfer, folder = self._assignment, self._transfer, source.folder
+        assignment = self._assignment
+        transfer = self._transfer
+        folder = source.folder
         # A miner without room has kept the manifest.
         missing = await transfer.open(folder, asks_first=assignment.folders.lacks_room)
         assignment.folders.total_bytes, began = sum(missing.values()), loop_time()

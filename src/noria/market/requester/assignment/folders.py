@@ -80,8 +80,11 @@ class MinerFolders:
     def refuse(self, problem: str, from_bytes: int = 0) -> None:
         """Give the miner no more folders of at least this size."""
         if from_bytes < self._refused_bytes:
-            self.problem, self._refused_bytes = plain_text(problem, 300), from_bytes
-        self.lacks_room, self._full_since, self._retry_at = False, None, 0.0
+            self.problem = plain_text(problem, 300)
+            self._refused_bytes = from_bytes
+        self.lacks_room = False
+        self._full_since = None
+        self._retry_at = 0.0
 
     # ------------------------------------------------------------ the next step
 
@@ -111,7 +114,8 @@ class MinerFolders:
     def on_chunk(self, folder: Folder, size: int) -> None:
         """Record that the miner has stored a chunk."""
         self.sent_bytes += size
-        self.lacks_room, self._full_since = False, None
+        self.lacks_room = False
+        self._full_since = None
         self._chunks[folder.id] += 1
         if self._chunks[folder.id] > UPLOADS_MAX * len(folder.chunks):
             self.refuse("it keeps asking for files that it has already received")
@@ -121,14 +125,16 @@ class MinerFolders:
         needed = {each.state.folder for each in replicas}
         self._uploaded_at = {each: at for each, at in self._uploaded_at.items() if each in needed}
         self._uploaded_at[folder.id] = self._clock()
-        self.lacks_room, self._full_since = False, None
+        self.lacks_room = False
+        self._full_since = None
 
     def on_no_room(self, folder: Folder, message: str, *, is_held: bool) -> None:
         """Wait for room. If no unit of the job `is_held` there, the wait is limited."""
         now = self._clock()
         if now > self._retry_at + ROOM_SECONDS / 2:
             self._full_since = None  # The earlier refusal belongs to another wait.
-        self.lacks_room, self._retry_at = True, now + ROOM_RETRY_SECONDS
+        self.lacks_room = True
+        self._retry_at = now + ROOM_RETRY_SECONDS
         since = self._full_since = None if is_held else self._full_since or now
         if since is not None and now - since >= ROOM_SECONDS:
             self.refuse(f"it has no room for {folder.size:,} bytes of files ({message})", folder.size)

@@ -20,7 +20,8 @@ class OrderSender:
     """Asks the assignment for its next order, sends it and hands back the answer."""
 
     def __init__(self, assignment: AssignmentState, connection: Connection) -> None:
-        self._assignment, self._connection = assignment, connection
+        self._assignment = assignment
+        self._connection = connection
         self._folders = FolderSender(assignment, connection)
         self._woken = asyncio.Event()
 
@@ -39,7 +40,8 @@ class OrderSender:
                 await self._send()
 
     async def _send(self) -> None:
-        assignment, connection = self._assignment, self._connection
+        assignment = self._assignment
+        connection = self._connection
         if (module := assignment.missing_module()) is not None:
             program = assignment.terms.program
             await put_blob(connection, assignment.claimant, program, module, ANSWER_SECONDS, PROGRAM_KIND)

@@ -43,7 +43,9 @@ class ReceiptLedger:
     """
 
     def __init__(self, claimant: Claimant, domain: Domain, session_key: PrivateKey) -> None:
-        self._claimant, self._domain, self._key = claimant, domain, session_key
+        self._claimant = claimant
+        self._domain = domain
+        self._key = session_key
         self._held: dict[int, _Held] = {}
         self._first = 0
         """Every receipt below this is in an approved batch."""
@@ -81,7 +83,8 @@ class ReceiptLedger:
         if held is not None:
             held.is_verified = True
         if self._deferred is not None and self._deferred[0] == index:
-            (_, offer), self._deferred = self._deferred, None
+            _, offer = self._deferred
+            self._deferred = None
             # The miner repeats an invalid offer, and is banned then.
             with suppress(InvalidClaim):
                 return self.consider(offer)
@@ -142,7 +145,8 @@ class ReceiptLedger:
         return None
 
     def _keep(self, batch: Batch) -> None:
-        first, count = batch.commitment.first_index, batch.commitment.count
+        first = batch.commitment.first_index
+        count = batch.commitment.count
         # Drop the batches that the new one covers.
         begin = bisect_left(self._batches, first, key=lambda each: each.commitment.first_index)
         end = begin

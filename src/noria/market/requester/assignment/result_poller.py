@@ -40,7 +40,8 @@ class ResultPoller:
     def __init__(
         self, assignment: _Assignment, connection: Connection, woken: asyncio.Event | None = None
     ) -> None:
-        self._assignment, self._connection = assignment, connection
+        self._assignment = assignment
+        self._connection = connection
         self._woken = woken or asyncio.Event()
         self._downloads = BackgroundTasks("assignment", expected=(NotReachable, MinerRefused, InvalidClaim))
 

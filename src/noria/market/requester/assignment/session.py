@@ -85,7 +85,9 @@ class AssignmentSession:
         connection: Connection,
         find_miner: Callable[[], Awaitable[MinerContact | None]],
     ) -> None:
-        self._assignment, self._connection, self._find_miner = assignment, connection, find_miner
+        self._assignment = assignment
+        self._connection = connection
+        self._find_miner = find_miner
         self._sender = OrderSender(assignment, connection)
         self._poller = ResultPoller(assignment, connection)
         custody = assignment.terms.custody

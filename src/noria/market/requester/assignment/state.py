@@ -105,12 +105,19 @@ class AssignmentState:
         on_ban: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self.claimant, self.terms, self.budget = claimant, terms, budget
-        self.k, self.price = key, budget.price
-        self.state, self.reason, self.retirement = "finding", "", ""
+        self.claimant = claimant
+        self.terms = terms
+        self.budget = budget
+        self.k = key
+        self.price = budget.price
+        self.state = "finding"
+        self.reason = ""
+        self.retirement = ""
         self.lacks_program = False
         self.down_since: float | None = clock()
-        self._events, self._on_ban, self._clock = events, on_ban, clock
+        self._events = events
+        self._on_ban = on_ban
+        self._clock = clock
         self.attach(wake_sender=lambda: None, wake_poller=lambda: None, on_end=lambda: None)
         self._receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
         self._pace = Pace()
@@ -148,7 +155,9 @@ class AssignmentState:
         is_relayed: Callable[[], bool] = bool,
     ) -> None:
         """Set the callbacks for a pending order, an urgent poll, the assignment's end and its route."""
-        self._wake_sender, self._wake_poller, self._on_end = wake_sender, wake_poller, on_end
+        self._wake_sender = wake_sender
+        self._wake_poller = wake_poller
+        self._on_end = on_end
         self._is_relayed = is_relayed
 
     # ------------------------------------------------------------ queries
@@ -317,7 +326,8 @@ class AssignmentState:
         """End the assignment and report the ban. The miner gets no more vouchers."""
         if self.state == "banned":
             return
-        miner, k = checksum_address(self.claimant.miner), self.claimant.k
+        miner = checksum_address(self.claimant.miner)
+        k = self.claimant.k
         LOGGER.warning("miner %s, assignment %s of job %s, is banned: %s", miner, k, self.terms.job, reason)
         self.budget.is_banned = True
         self.lacks_program = False
@@ -352,7 +362,8 @@ class AssignmentState:
             self._forget(number)
         for number, replica in self._replicas.items():
             if number not in known:
-                self._to_order[number], replica.sent_at = replica, None
+                self._to_order[number] = replica
+                replica.sent_at = None
             elif replica.state.folder is not None:
                 # The order has arrived, so the unit must not wait for an upload as if the miner lacked it.
                 self._to_order.pop(number, None)
@@ -362,7 +373,9 @@ class AssignmentState:
         if self._lacks_key:
             self._set_down("attesting", "")
         else:
-            self.state, self.reason, self.down_since = "ready", "", None
+            self.state = "ready"
+            self.reason = ""
+            self.down_since = None
         self._events.assignment_back(self._uncancelled())
         self._events.fill()
 
@@ -410,7 +423,8 @@ class AssignmentState:
         self.wake()
 
     def _set_down(self, state: str, reason: str) -> None:
-        self.state, self.reason = state, reason
+        self.state = state
+        self.reason = reason
         self.down_since = self.down_since or self._clock()
 
     # ------------------------------------------------------------ the key of a confidential job
@@ -419,7 +433,9 @@ class AssignmentState:
         """Become ready, now that the enclave has the job's key."""
         self._lacks_key, self._number_at_key = False, self._highest_number
         if self.state == "attesting":
-            self.state, self.reason, self.down_since = "ready", "", None
+            self.state = "ready"
+            self.reason = ""
+            self.down_since = None
             self._events.fill()
 
     def on_key_delayed(self, reason: str) -> None:
@@ -562,7 +578,8 @@ class AssignmentState:
         for replica in replicas:
             if (unit := replica.state.unit) is not None and replica.number in self._to_order:
                 parts = [part.message() for part in unit.parts]
-                commits, folder = replica.needs_commitment, replica.state.folder
+                commits = replica.needs_commitment
+                folder = replica.state.folder
                 units.append(messages.Unit(replica.number, unit.fuel_limit, parts, commits, folder))
                 replica.sent_at = self._clock()
         self._ordering = {unit.number for unit in units}
@@ -633,7 +650,8 @@ class AssignmentState:
         reveals = [number for number in self._to_reveal if number in self._replicas]
         # Each reveal is requested once. `on_welcome` and `on_ordered` repeat it after a disconnect.
         self._to_reveal.clear()
-        flush, self._wants_flush = self._wants_flush, False
+        flush = self._wants_flush
+        self._wants_flush = False
         approvals = self._receipts.approvals()
         wait = BUSY_WAIT_MILLISECONDS if self._replicas else IDLE_WAIT_MILLISECONDS
         return Collect(
@@ -657,7 +675,9 @@ class AssignmentState:
         for number in poll.taken:
             self._to_acknowledge.pop(number, None)
         self._receipts.acknowledge(poll.approvals)
-        self._running, self._queued, self._held = answer.running, answer.queued, answer.held
+        self._running = answer.running
+        self._queued = answer.queued
+        self._held = answer.held
         self._note = answer.note
         self._committed = max(self._committed, int(answer.committed))
         self._paid = max(self._paid, int(answer.paid))

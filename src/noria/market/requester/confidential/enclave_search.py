@@ -68,8 +68,10 @@ class EnclaveSearch:
         transport: WorkTransport,
         warn: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self.verifier, self._warn = verifier, warn
-        self._access, self._transport = verifier.access, transport
+        self.verifier = verifier
+        self._warn = warn
+        self._access = verifier.access
+        self._transport = transport
         self.programs: dict[Address, list[bytes]] = {}
 
     async def candidates(self, among: Sequence[Address] | None = None) -> list[Candidate]:
@@ -146,7 +148,8 @@ class EnclaveSearch:
             else:
                 queue.append(each)
         loop = asyncio.get_running_loop()
-        deadline, has_warned = loop.time() + STARTING_SECONDS, False
+        deadline = loop.time() + STARTING_SECONDS
+        has_warned = False
         while True:
             await self._consider(queue, choice)
             if len(choice.platforms) >= replicas:
@@ -155,7 +158,8 @@ class EnclaveSearch:
             if len(choice.platforms) + len(queue) < replicas or loop.time() >= deadline:
                 raise NoEnclave(choice.explain())
             if not has_warned:
-                miner, has_warned = queue[0].miner, True
+                miner = queue[0].miner
+                has_warned = True
                 self._warn(f"waiting for the enclave of {checksum_address(miner)}: {choice.rejected[miner]}")
             await asyncio.sleep(RETRY_SECONDS)
 
@@ -188,8 +192,12 @@ class _Choice:
         program: ProgramId,
         has_files: bool,
     ) -> None:
-        self._program, self._has_files = program, has_files
-        self.rule, self.miners, self._replicas, self._max_price = rule, miners, replicas, max_price
+        self._program = program
+        self._has_files = has_files
+        self.rule = rule
+        self.miners = miners
+        self._replicas = replicas
+        self._max_price = max_price
         self.platforms: dict[Address, bytes] = {}
         self.rejected: dict[Address, EnclaveRejected] = {}
 

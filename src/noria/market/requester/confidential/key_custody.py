@@ -36,7 +36,10 @@ class KeyCustody:
         self, key: JobKey, rule: EnclaveRule, verifier: EnclaveVerifier, program: ProgramId, replicas: int
     ) -> None:
         self.rule = rule
-        self._key, self._verifier, self._program, self._replicas = key, verifier, program, replicas
+        self._key = key
+        self._verifier = verifier
+        self._program = program
+        self._replicas = replicas
         self._holders: dict[tuple[Address, bytes | None], VerifiedEnclave] = {}
         self._platforms: dict[bytes, Address] = {}
         self._deliveries: Counter[Address] = Counter()
@@ -81,7 +84,8 @@ class KeyCustody:
 
         Any enclave that got the key through this miner may have signed, even one that has stopped since.
         """
-        receipt, name = signed.receipt, f"the result of unit {result.number}"
+        receipt = signed.receipt
+        name = f"the result of unit {result.number}"
         if result.enclave is None:
             raise InvalidClaim(f"{name} has no signature of an enclave")
         enclave = self._holders.get((receipt.miner, enclave_signer(receipt, result.enclave)))

@@ -22,7 +22,9 @@ class KeySender:
     """Runs beside the result poller, so that a stopped enclave's last results still arrive."""
 
     def __init__(self, assignment: AssignmentState, connection: Connection, custody: KeyCustody) -> None:
-        self._assignment, self._connection, self._custody = assignment, connection, custody
+        self._assignment = assignment
+        self._connection = connection
+        self._custody = custody
         self._woken = asyncio.Event()
         # Sending the same bytes again tells the host nothing, so it does not count as another delivery.
         self._unconfirmed: tuple[Attestation, bytes] | None = None

@@ -41,7 +41,9 @@ class SealedFolders:
             part = make_part(key.seal_folder(source), is_shared=True)
             return SealedFolder(part.data, part.blob)
 
-        self._lock, self._seal, self.clear = threading.Lock(), seal, seal.cache_clear
+        self._lock = threading.Lock()
+        self._seal = seal
+        self.clear = seal.cache_clear
 
     def part(self, source: FolderSource) -> SealedFolder:
         """Return a folder's part, or raise `ChunkUnavailable` if a file has changed."""
@@ -60,7 +62,8 @@ def seal_input(
         If the padded input is larger than miners accept.
     """
     sealed: list[Part] = [folder] if folder else []
-    sizes, folder_bytes = [len(part.data) for part in parts], len(folder.data) if folder else 0
+    sizes = [len(part.data) for part in parts]
+    folder_bytes = len(folder.data) if folder else 0
     room = BLOB_BYTES_MAX - CLOSING_PART_BYTES - folder_bytes
     if sum(sizes) > DATA_BYTES_MAX or sum(map(sealed_part_bytes, sizes)) > room:
         raise ArchiveTooLarge(
@@ -85,5 +88,6 @@ def seal_input(
 
 def open_result(key: JobKey, result: VerifiedResult) -> Outcome:
     """Decrypt a result. `KeyCustody.check` has already rejected any that cannot be decrypted."""
-    output, log = key.unseal_output(result.unit_id, result.output), key.unseal_log(result.unit_id, result.log)
+    output = key.unseal_output(result.unit_id, result.output)
+    log = key.unseal_log(result.unit_id, result.log)
     return Outcome(result.status, output, log, result.fuel, result.seconds)

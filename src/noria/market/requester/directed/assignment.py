@@ -42,10 +42,16 @@ class DirectedAssignment(ABC):
         writer: JournalWriter,
         on_change: Callable[[], None],
     ) -> None:
-        self.claimant, self.terms, self.budget = claimant, terms, budget
-        self._writer, self._on_change = writer, on_change
-        self.state, self.reason = "finding", ""
-        self.has_orders, self.has_news, self.ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.claimant = claimant
+        self.terms = terms
+        self.budget = budget
+        self._writer = writer
+        self._on_change = on_change
+        self.state = "finding"
+        self.reason = ""
+        self.has_orders = asyncio.Event()
+        self.has_news = asyncio.Event()
+        self.ended = asyncio.Event()
         self.started = 0
         self._receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
         self._to_acknowledge: set[int] = set()
@@ -113,7 +119,9 @@ class DirectedAssignment(ABC):
         miner = self.claimant.miner
         LOGGER.warning("miner %s of job %s is banned: %s", checksum_address(miner), self.terms.job, reason)
         self.close(f"it is banned: {reason}")
-        self.budget.is_banned, self.state, self.reason = True, "banned", reason
+        self.budget.is_banned = True
+        self.state = "banned"
+        self.reason = reason
         self._writer.ban(miner, reason)
 
     def _wake(self) -> None:
@@ -129,7 +137,10 @@ class DirectedAssignment(ABC):
         if self.ended.is_set():
             return
         self._on_back(welcome.known)
-        self.state, self.reason, self._workers, self._sent_total = "ready", "", welcome.workers, 0
+        self.state = "ready"
+        self.reason = ""
+        self._workers = welcome.workers
+        self._sent_total = 0
         self._on_change()
 
     def on_refused(self, name: str, message: str) -> None:

@@ -58,7 +58,9 @@ class DirectedJob(ABC, Generic[A]):
     ) -> None:
         if config.plan.public or not config.plan.named:
             raise ValueError("this kind of job must name its miners and must not be public")
-        self._chain, self._transport, self._config = chain, transport, config
+        self._chain = chain
+        self._transport = transport
+        self._config = config
         self._clock = asyncio.get_running_loop().time
         self._writer = JournalWriter(journal, config, chain.requester, self._clock, warn)
         self._tasks = BackgroundTasks("directed job")
@@ -66,12 +68,18 @@ class DirectedJob(ABC, Generic[A]):
         self._superseded: dict[tuple[Address, int, int], A] = {}
         """Assignments of other branches, by miner, job number and price. Their vouchers may apply again."""
         self._opened: OpenedJob | None = None
-        self._state, self._problem, self._end_reason = "new", "", ""
-        self._total, self._head = int(config.plan.budget), 0
+        self._state = "new"
+        self._problem = ""
+        self._end_reason = ""
+        self._total = int(config.plan.budget)
+        self._head = 0
         self._began_at = self._raise_at = self._clock()
-        self._close_seconds, self.is_closed_on_chain = CLOSE_SECONDS, False
-        self._changed, self._ended = asyncio.Event(), asyncio.Event()
-        self._reading, self._closing = asyncio.Lock(), asyncio.Lock()
+        self._close_seconds = CLOSE_SECONDS
+        self.is_closed_on_chain = False
+        self._changed = asyncio.Event()
+        self._ended = asyncio.Event()
+        self._reading = asyncio.Lock()
+        self._closing = asyncio.Lock()
 
     @property
     def number(self) -> int:
@@ -222,7 +230,8 @@ class DirectedJob(ABC, Generic[A]):
                 self._update_assignment(job, row)
 
     def _update_assignment(self, job: Job, row: ChainAssignment) -> None:
-        config, price = self._config, row.price + job.royalty
+        config = self._config
+        price = row.price + job.royalty
         known = self._assignments.get(row.miner)
         if known is not None:
             if (known.claimant.job, known.budget.price) == (job.number, price) or known.budget.is_banned:
@@ -255,11 +264,10 @@ class DirectedJob(ABC, Generic[A]):
 
     def view(self) -> JobView:
         """Return a snapshot of the job."""
-        plan, places = self._config.plan, tuple(each.view() for each in self._assignments.values())
-        units, done = (
-            sum(each.started for each in self._assignments.values()),
-            sum(each.done for each in places),
-        )
+        plan = self._config.plan
+        places = tuple(each.view() for each in self._assignments.values())
+        units = sum(each.started for each in self._assignments.values())
+        done = sum(each.done for each in places)
         return JobView(
             state=self._state,
             requester=checksum_address(self._chain.requester),

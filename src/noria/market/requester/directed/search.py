@@ -25,7 +25,8 @@ async def hiring_terms(
     """Return the terms of a miner that can be hired, or else the reason."""
     if miner in banned:
         return "banned for invalid results"
-    price, terms = await read_eligible_price(access, miner), await read_miner_terms(access, miner)
+    price = await read_eligible_price(access, miner)
+    terms = await read_miner_terms(access, miner)
     if price is None or terms is None:
         return "without a bond or in jail"
     if max_price is not None and price > max_price:

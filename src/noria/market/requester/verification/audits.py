@@ -33,7 +33,8 @@ class Audits:
     """The audits of one job. `share` is their lowest probability."""
 
     def __init__(self, share: float, counts: UnitCounts) -> None:
-        self._share, self._counts = share, counts
+        self._share = share
+        self._counts = counts
         self._random = SystemRandom()
         self._confirmed: Counter[int] = Counter()
         self._pending: dict[UnitState, _Audit] = {}
@@ -70,7 +71,8 @@ class Audits:
         if audit is None or not candidates:
             return list(candidates)
         if now - audit.drawn_at > patience or all(each.k != audit.auditor for each in candidates):
-            audit.auditor, audit.drawn_at = self.draw(candidates).k, now
+            audit.auditor = self.draw(candidates).k
+            audit.drawn_at = now
         return [each for each in candidates if each.k == audit.auditor]
 
     def draw(self, candidates: Sequence[AssignmentLink]) -> AssignmentLink:

@@ -66,7 +66,8 @@ def finding_of(state: UnitState, unit: WorkUnit) -> Finding | None:
         return None
     right = [signed for signed in receipts if receipt_key(signed) == key]
     if state.accepted is not None and state.outcome is not None:
-        basis, milliseconds = LOCAL, round(1000 * state.outcome.seconds)
+        basis = LOCAL
+        milliseconds = round(1000 * state.outcome.seconds)
     else:
         basis = MAJORITY if state.accepted is not None and len(right) > 1 else UNDECIDED
         milliseconds = min(signed.milliseconds for signed in right)

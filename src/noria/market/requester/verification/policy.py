@@ -84,7 +84,8 @@ def wrong_probability(replicas: int, sample: float, liars: float, *, third_opini
     """
     if not 1 <= replicas <= REPLICAS_MAX:
         raise InvalidOption("replicas", f"must be 1 to {REPLICAS_MAX}, not {replicas}")
-    p, s = _share("liars", liars), _share("sample", sample)
+    p = _share("liars", liars)
+    s = _share("sample", sample)
     wrong = p**replicas
     if third_opinion and replicas > 1:
         # One further vote breaks a tie, and that vote can be dishonest.

@@ -132,7 +132,9 @@ class Reruns:
             is_next=True,
             folder=returned.folder,
         )
-        unit.reviser, unit.former, unit.is_rerun = returned.reviser, returned.receipts, True
+        unit.reviser = returned.reviser
+        unit.former = returned.receipts
+        unit.is_rerun = True
         return unit
 
     def _load(self, extent: Extent, blob: BlobId | None) -> Part:
@@ -142,7 +144,9 @@ class Reruns:
 
     def _end(self, returned: ReturnedUnit, result: VerifiedResult | Exception) -> None:
         self._running.pop(returned, None)
-        signed, former, is_confirmed = next(iter(returned.receipts.values())), None, False
+        signed = next(iter(returned.receipts.values()))
+        former = None
+        is_confirmed = False
         if isinstance(result, ChunkUnavailable):
             result = JobError(f"the call cannot run again ({result}): submit it again")
         if isinstance(result, Exception):

@@ -87,8 +87,13 @@ class ResultVerifier:
         warn: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self._table, self._scheduler, self._local_runs = table, scheduler, local_runs
-        self._spawn, self._keep, self._warn, self._clock = spawn, keep, warn, clock
+        self._table = table
+        self._scheduler = scheduler
+        self._local_runs = local_runs
+        self._spawn = spawn
+        self._keep = keep
+        self._warn = warn
+        self._clock = clock
         self._has_warned = False
         self._accuse = accuse
         self.audits = Audits(audit, table.counts) if audit else None
@@ -198,7 +203,8 @@ class ResultVerifier:
             self._spawn(self._run_locally(state))
 
     async def _run_locally(self, state: UnitState) -> None:
-        unit, runs = state.unit, self._local_runs
+        unit = state.unit
+        runs = self._local_runs
         if unit is None or runs is None:
             return
         try:

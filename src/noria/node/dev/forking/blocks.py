@@ -74,10 +74,12 @@ def fetch_block(node: UpstreamNode, number: int | None) -> ForkedBlock:
                 f"{node.origin} is at block {newest}: go back by fewer than {-number} blocks"
             )
         number += newest
-    chain_id, header = node.ask("eth_chainId"), _header(node, number)
+    chain_id = node.ask("eth_chainId")
+    header = _header(node, number)
 
     def read() -> ForkedBlock:
-        fee, l1_number = header.base_fee_per_gas, header.l1_block_number
+        fee = header.base_fee_per_gas
+        l1_number = header.l1_block_number
         gas_limit = bounded(int.from_bytes(word(header.gas_limit, 8)), 1, 2**64 - 1)
         return ForkedBlock(
             chain_id=bounded(int.from_bytes(word(chain_id, 8)), 1, MAX_CHAIN_ID),
@@ -112,9 +114,13 @@ def fetch_blob_base_fee(node: UpstreamNode, block: ForkedBlock) -> int:
         return bounded(int(fees.base_fee_per_blob_gas[0], 16), 1, _NUMBER_MAX)
     fraction = next(fraction for time, fraction in _BLOB_FEE_FRACTIONS if time <= block.timestamp)
     # EIP-4844's `fake_exponential`.
-    total, term, index = 0, fraction, 1
+    total = 0
+    term = fraction
+    index = 1
     while term and total // fraction <= _NUMBER_MAX:
-        total, term, index = total + term, term * block.excess_blob_gas // (fraction * index), index + 1
+        total = total + term
+        term = term * block.excess_blob_gas // (fraction * index)
+        index = index + 1
     return read_answer(node, "excess of blob gas", lambda: bounded(total // fraction, 1, _NUMBER_MAX))
 
 

@@ -78,7 +78,9 @@ class ForkedState:
         if other.block != self.block:
             node.close()
             raise UpstreamFailure(f"{node.origin} has another block {self.block.number}: use anvil_reset")
-        old, self.node, self._reference = self.node, node, other._reference
+        old = self.node
+        self.node = node
+        self._reference = other._reference
         old.close()
 
     def engine_json(self, spec: ChainSpec) -> bytes:

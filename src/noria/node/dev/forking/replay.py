@@ -52,7 +52,8 @@ class Replay:
     """
 
     def __init__(self, node: UpstreamNode, tx_hash: bytes) -> None:
-        self._node, self._hash = node, tx_hash
+        self._node = node
+        self._hash = tx_hash
         answer = node.ask("eth_getTransactionByHash", [format_data(tx_hash)])
         found: _Transaction | None = decode(node, "transaction", answer, _Transaction | None)
         number = found and found.number
@@ -64,7 +65,9 @@ class Replay:
 
     def run(self, engine: Engine) -> None:
         """Mine the transactions on an engine at the parent block. Each must end as it did on its chain."""
-        block, transactions, dev = self.block, self._transactions(), DevEngine(engine)
+        block = self.block
+        transactions = self._transactions()
+        dev = DevEngine(engine)
         attributes = BlockAttributes(
             timestamp=block.timestamp,
             fee_recipient=block.fee_recipient,
@@ -92,7 +95,8 @@ class Replay:
         return read_answer(node, "receipt", receipt.outcome)
 
     def _transactions(self) -> list[Transaction]:
-        node, found = self._node, []
+        node = self._node
+        found = []
         answer = node.ask("eth_getBlockByHash", [format_data(self.block.hash), True])
         for text in decode(node, "block", answer, _Body).transactions:
             found.append(self._transaction(text))

@@ -194,7 +194,8 @@ class UpstreamNode:
                 # The first retry is immediate, because the node may have closed a kept connection.
                 raise _Busy(reason, 0.0) from None
             raise UpstreamFailure(f"cannot reach the node {self.origin} ({reason}): check the URL") from None
-        status, answers = response.status, _decode(text)
+        status = response.status
+        answers = _decode(text)
         if status != 200 and answers == _Answer():
             answers = None
         asked = retry_after_seconds(response.getheader("retry-after"), 0.0)

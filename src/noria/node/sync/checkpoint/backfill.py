@@ -58,11 +58,14 @@ class Backfill:
         chain: ConsensusChain,
         peers: Callable[[], Collection[PeerId]],
     ) -> None:
-        self._chain, self._peers, engine = chain, peers, chain.execution.engine
+        self._chain = chain
+        self._peers = peers
+        engine = chain.execution.engine
         self._blocks = OldBlocks(
             Sources(transport, peers, PATIENCE_SECONDS), topics, chain.rules, chain.store
         )
-        self._transport, self._topics = transport, topics
+        self._transport = transport
+        self._topics = topics
         self._payloads = StateDownload(engine, transport, chain.rules.genesis_root, peers=peers)
         has_pruned = engine.first_block > engine.history_start
         self.is_running = bool(engine.start_block) and chain.store.first_height > 1 and not has_pruned
@@ -71,7 +74,8 @@ class Backfill:
         """Fetch blocks until the node has enough, or no peer has more."""
         if not self.is_running:
             return
-        pruner, failures = self._chain.pruner, 0
+        pruner = self._chain.pruner
+        failures = 0
         try:
             with nullcontext() if pruner is None else pruner.keeping_blocks():
                 while failures < FAILURES_MAX and (oldest := await asyncio.to_thread(self._incomplete)):
@@ -92,7 +96,8 @@ class Backfill:
 
     def _incomplete(self) -> StoredBlock | None:
         """Return the oldest stored block, if the node wants its parent."""
-        store, pruner = self._chain.store, self._chain.pruner
+        store = self._chain.store
+        pruner = self._chain.pruner
         (oldest,) = store.final_range(store.first_height, 1)
         return oldest if oldest.height > 1 and (pruner is None or pruner.wants_before(oldest)) else None
 
@@ -109,7 +114,8 @@ class Backfill:
 
     async def _best_copy(self, oldest: StoredBlock) -> tuple[list[ReceivedBlock], bool]:
         """Return the blocks before the oldest one, and whether their signatures are verified."""
-        chain, blocks = self._chain, await self._blocks.ancestry(oldest.parent, BLOCKS_MAX)
+        chain = self._chain
+        blocks = await self._blocks.ancestry(oldest.parent, BLOCKS_MAX)
         if chain.store.first_signed > oldest.height:
             return blocks, False
         if await asyncio.to_thread(self._are_signed, blocks):

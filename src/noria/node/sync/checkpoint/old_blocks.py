@@ -26,7 +26,10 @@ class OldBlocks:
     """Asks ``sources`` until an answer matches. Every method raises `StateUnavailable` if none does."""
 
     def __init__(self, sources: Sources, topics: Topics, rules: ChainRules, store: BlockStore) -> None:
-        self._sources, self._topics, self._rules, self._store = sources, topics, rules, store
+        self._sources = sources
+        self._topics = topics
+        self._rules = rules
+        self._store = store
 
     async def ancestry(
         self, root: Hash32, count: int, proposers: Snapshot | None = None
@@ -43,7 +46,8 @@ class OldBlocks:
 
     async def record(self, received: ReceivedBlock) -> tuple[StoredBlock, BlockBody]:
         """Return a final block for the store, with the chunks of its large input."""
-        header, chunks = received.block.header, []
+        header = received.block.header
+        chunks = []
         for name in received.chunk_ids:
             if (chunk := await asyncio.to_thread(self._store.chunk, name)) is None:
                 self._sources.turn_to(f"the input of block 0x{received.root.hex()}")
@@ -60,7 +64,8 @@ def check_ancestry(
     rules: ChainRules, root: Hash32, count: int, proposers: Snapshot | None, answer: bytes
 ) -> list[ReceivedBlock]:
     """Decode the answer to `OldBlocks.ancestry`, or raise `InvalidProof` or `InvalidMessage`."""
-    items, found = decode_blocks(answer, rules.parameters), []
+    items = decode_blocks(answer, rules.parameters)
+    found = []
     if not 0 < len(items) <= count:
         raise InvalidProof(f"{len(items)} old blocks, but 1 to {count} were requested")
     for item in items:

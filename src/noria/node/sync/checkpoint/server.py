@@ -29,7 +29,8 @@ class CheckpointServer:
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
-        self._proof_rate, self._history_rate = RateLimit(PEER_PROOFS), RateLimit(PEER_HISTORY)
+        self._proof_rate = RateLimit(PEER_PROOFS)
+        self._history_rate = RateLimit(PEER_HISTORY)
         self._proving = asyncio.Lock()
 
     def serve(self, transport: TransportProtocol) -> None:

@@ -41,7 +41,8 @@ def checkpoint_protocols(genesis_root: Hash32, parameters: ChainParameters) -> t
 
 async def prepare_stores(node: FullNode, engine: Engine) -> None:
     """Run `CheckpointStart` for a node whose transport has started."""
-    transport, genesis = node.transport, engine.header(engine.genesis_hash)
+    transport = node.transport
+    genesis = engine.header(engine.genesis_hash)
     assert genesis is not None
     rules = chain_rules(node.spec, genesis)
     bootstrap = [each for each in transport.config.bootstrap if each in node.discovery.entries()]

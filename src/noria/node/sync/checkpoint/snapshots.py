@@ -27,7 +27,8 @@ def needed_roots(state: ConsensusState) -> dict[int, Hash32]:
     These are the proposers of the state's epoch and the next, the voters of its open tallies, and the voters
     after every checkpoint that is final or can still become so.
     """
-    epoch, final = state.randomness.epoch, state.finalised.epoch
+    epoch = state.randomness.epoch
+    final = state.finalised.epoch
     epochs = {epoch, epoch + 1, final, state.justified.epoch}
     for tally in state.open_tallies:
         epochs |= {tally.voting_epoch, tally.target.epoch, max(tally.source.epoch, final)}
@@ -74,7 +75,8 @@ class _RecordedCalls:
 
 class _ProvenCalls:
     def __init__(self, spec: ChainSpec, header: bytes, proof: SnapshotProof) -> None:
-        self._verifier, self._proof = CallVerifier(spec.engine_json()), proof
+        self._verifier = CallVerifier(spec.engine_json())
+        self._proof = proof
         self._header = header
 
     def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:

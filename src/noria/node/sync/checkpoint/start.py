@@ -144,7 +144,8 @@ class CheckpointStart:
     def _compare(self, store: BlockStore) -> None:
         if (given := self.options.given) is None:
             return
-        final, own = next(store.final_checkpoints(), None), None
+        final = next(store.final_checkpoints(), None)
+        own = None
         if final is not None and given.epoch <= final.epoch:
             own = store.last_final_before(first_slot(self.rules.parameters, given.epoch))
         if own is not None and own.root != given.root:
@@ -157,7 +158,8 @@ class CheckpointStart:
 
     async def _choose(self, begun: Checkpoint | None) -> Followed | None:
         """Return the newest proven checkpoint, or `None` to replay."""
-        rules, given = self.rules, self.options.given
+        rules = self.rules
+        given = self.options.given
         if given is not None:
             require_recent(rules, given.epoch, self.wall())
         packaged = max(filter(None, (begun, self.options.packaged)), default=None)
@@ -203,7 +205,8 @@ class CheckpointStart:
         now = asyncio.get_running_loop().time
         until = now() + seconds
         while now() < until:
-            named, connected = set(self.sources()), set(self._peers())
+            named = set(self.sources())
+            connected = set(self._peers())
             if connected and named <= connected:
                 return
             if named & connected:
@@ -243,7 +246,8 @@ class CheckpointStart:
                 self._reported_at = now
                 self.progress(f"{followed}; {state}")
 
-        anchor, genesis_root = followed.anchor, self.rules.genesis_root
+        anchor = followed.anchor
+        genesis_root = self.rules.genesis_root
         payload = await self._store_checkpoint(store, anchor)
         await asyncio.to_thread(keep_steps, self.path, genesis_root, followed.steps)
         await StateDownload(
@@ -259,7 +263,9 @@ class CheckpointStart:
 
     async def _store_checkpoint(self, store: BlockStore, anchor: Anchor) -> bytes:
         """Store the block and its snapshots, which peers prune before its state. Return the payload."""
-        rules, epoch, root = self.rules, anchor.checkpoint.epoch, anchor.checkpoint.root
+        rules = self.rules
+        epoch = anchor.checkpoint.epoch
+        root = anchor.checkpoint.root
         sources = Sources(self.transport, self._peers, PATIENCE_SECONDS)
         sources.turn_to(f"the state of epoch {epoch}")
         snapshots = await sources.fetch(
@@ -279,7 +285,8 @@ class CheckpointStart:
 
     def _peers(self) -> list[PeerId]:
         """Return the directly connected peers: named ones first, then those that this node has dialled."""
-        named, peers = self.sources(), [info for info in self.transport.peers() if not info.relayed]
+        named = self.sources()
+        peers = [info for info in self.transport.peers() if not info.relayed]
         return [
             info.peer for info in sorted(peers, key=lambda info: (info.peer not in named, not info.outbound))
         ]

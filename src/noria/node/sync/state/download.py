@@ -69,9 +69,11 @@ class StateDownload:
         on_progress: Callable[[Progress], None] | None = None,
         patience_seconds: float = 30.0,
     ) -> None:
-        self._engine, self._transfer = engine, StateTransfer(engine)
+        self._engine = engine
+        self._transfer = StateTransfer(engine)
         self._protocols = protocols(genesis_root)
-        self._bytes_max, self._on_progress = state_bytes_max, on_progress
+        self._bytes_max = state_bytes_max
+        self._on_progress = on_progress
         peers = peers or (lambda: [info.peer for info in transport.peers()])
         self._sources = Sources(transport, peers, patience_seconds)
         self.progress = Progress()
@@ -121,9 +123,11 @@ class StateDownload:
 
     async def _fetch_parts(self, block_hash: bytes) -> None:
         requests: dict[asyncio.Task[int], list[bytes]] = {}
-        clock, most = asyncio.get_running_loop().time, PARTS_MIN
+        clock = asyncio.get_running_loop().time
+        most = PARTS_MIN
         self.progress = Progress()
-        began, resumed_at = clock(), self._transfer.millionths() / 1e6
+        began = clock()
+        resumed_at = self._transfer.millionths() / 1e6
         try:
             while True:
                 self._report(clock() - began, resumed_at)

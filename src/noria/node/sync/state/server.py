@@ -29,7 +29,8 @@ class StateServer:
     """Answers one request at a time, so that downloads never occupy more than one core."""
 
     def __init__(self, engine: Engine, genesis_root: Hash32) -> None:
-        self._engine, self._transfer = engine, StateTransfer(engine)
+        self._engine = engine
+        self._transfer = StateTransfer(engine)
         self._protocols = protocols(genesis_root)
         self._rate = RateLimit(PEER_REQUESTS)
         self._open: list[PeerId] = []
@@ -66,7 +67,8 @@ class StateServer:
         return self._transfer.parts(data[:HASH_BYTES], data[HASH_BYTES:])
 
     def _ancestors(self, block_hash: bytes) -> bytes:
-        items, header = [self._transfer.receipts(block_hash)], self._header(block_hash)
+        items = [self._transfer.receipts(block_hash)]
+        header = self._header(block_hash)
         for _ in range(min(BLOCKHASH_DEPTH, header.number - 1)):
             header = self._header(header.parent_hash)
             items.append(header.rlp())

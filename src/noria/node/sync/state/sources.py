@@ -56,7 +56,8 @@ class _Source:
         self.problem, self.open_max, self.ready_at = problem, 1, loop_time() + self.rest_seconds
 
     def exclude(self, problem: str) -> None:
-        self.problem, self.excluded = problem, True
+        self.problem = problem
+        self.excluded = True
 
 
 class Sources:
@@ -75,7 +76,9 @@ class Sources:
     def __init__(
         self, transport: TransportProtocol, peers: Callable[[], Iterable[PeerId]], patience_seconds: float
     ) -> None:
-        self._transport, self._peers, self._patience_seconds = transport, peers, patience_seconds
+        self._transport = transport
+        self._peers = peers
+        self._patience_seconds = patience_seconds
         self._sources: dict[PeerId, _Source] = {}
         self._subject = ""
         self._usual_seconds = self._answered_at = 0.0
@@ -169,5 +172,6 @@ class Sources:
         seconds = loop_time() - began
         source.bytes_per_second += (len(answer) / max(seconds, PACE_SECONDS) - source.bytes_per_second) / 4
         self._usual_seconds += (seconds - self._usual_seconds) / 4
-        source.rest_seconds, source.open_max = 0.0, 2 if seconds < QUICK_SECONDS else 1
+        source.rest_seconds = 0.0
+        source.open_max = 2 if seconds < QUICK_SECONDS else 1
         return answer

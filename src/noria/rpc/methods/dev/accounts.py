@@ -75,7 +75,8 @@ def impersonate_all(context: Context, enabled: BoolArg) -> None:
 
 async def _signed(context: Context, transaction: bytes | None, *, impersonate: bool) -> Transaction:
     """Complete a transaction, and sign it or, if its sender is impersonated, mark it."""
-    dev, keys = dev_state(context), _keys(context)
+    dev = dev_state(context)
+    keys = _keys(context)
     sender, request = await complete(context, transaction, default_sender=next(iter(keys), None))
     if impersonate or sender in dev.impersonated or (dev.impersonates_all and sender not in keys):
         return build_transaction(request, impersonate=True)

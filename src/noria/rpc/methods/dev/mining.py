@@ -170,7 +170,8 @@ def set_timestamp_interval_in_milliseconds(context: Context, milliseconds: Count
 def remove_timestamp_interval(context: Context) -> bool:
     """Let timestamps follow the clock again; return whether an interval was set."""
     clock = dev_chain(context).clock
-    interval, clock.interval = clock.interval, None
+    interval = clock.interval
+    clock.interval = None
     return interval is not None
 
 

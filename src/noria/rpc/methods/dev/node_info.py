@@ -17,7 +17,8 @@ registry: Final = Registry()
 @control(registry, "anvil_metadata", an_object("Metadata"))
 def metadata(context: Context) -> dict[str, Any]:
     """Return the chain, its head, the forked block and the snapshots; instanceId changes with each reset."""
-    chain, fork = dev_chain(context), context.node.fork
+    chain = dev_chain(context)
+    fork = context.node.fork
     return {
         "clientVersion": context.node.version,
         "chainId": chain.engine.chain_id,
@@ -40,7 +41,8 @@ def metadata(context: Context) -> dict[str, Any]:
 async def node_info(context: Context) -> dict[str, Any]:
     """Return the head, the rules, the fees and the fork; the fork's URL lacks its path and password."""
     tip = await current_tip(context)
-    chain, fork = dev_chain(context), context.node.fork
+    chain = dev_chain(context)
+    fork = context.node.fork
     head = chain.head
     active = [name for name, time in chain.spec.hardforks if time <= head.timestamp]
     return {

@@ -107,7 +107,8 @@ async def reorganise(context: Context, depth: CountArg, transactions: _PlacedArg
         raise invalid_params(f"too many blocks: {depth}, at most {BLOCKS_AT_ONCE_MAX} at once")
     if any(index >= depth for _, _, index in transactions):
         raise invalid_params(f"invalid argument 1: the index of a block must be below the depth, {depth}")
-    automine, block_time = chain.automine, chain.block_time_seconds
+    automine = chain.automine
+    block_time = chain.block_time_seconds
     chain.set_mining()
     sent: set[str] = set()
     try:
@@ -132,7 +133,8 @@ async def _mine_up_to(chain: DevChain, number: int) -> None:
 
 
 def _ancestor(chain: DevChain, depth: int) -> Header:
-    engine, number = chain.engine, chain.head.number - depth
+    engine = chain.engine
+    number = chain.head.number - depth
     found = engine.canonical_hash(number) if number >= 0 else None
     header = None if found is None else engine.header(found)
     if header is None:

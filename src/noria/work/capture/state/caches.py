@@ -31,7 +31,8 @@ def send_caches(survey: Survey) -> None:
     is_counted = "cache_info" in survey.names
     for cached in list(graph.caches):
         is_first = is_new(graph, "cache", id(cached))
-        size, function = cached.cache_info().currsize, cached.__wrapped__
+        size = cached.cache_info().currsize
+        function = cached.__wrapped__
         if not size or (not is_first and ("keyed by objects", id(cached)) not in graph.carried):
             continue
         entries = _entries(cached)
@@ -103,7 +104,8 @@ def _is_pure_library(value: object) -> bool:
 
 def _entries(cached: Any) -> list[Entry] | None:
     """Read a cache, oldest first, through the garbage collector. Return None if its layout is unknown."""
-    parts, options = gc.get_referents(cached), cached.cache_parameters()
+    parts = gc.get_referents(cached)
+    options = cached.cache_parameters()
     size = cached.cache_info().currsize
     pairs: list[tuple[object, object]] = []
     if options["maxsize"] is not None:

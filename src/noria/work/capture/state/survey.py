@@ -123,7 +123,9 @@ def attempt(
 
     With `drains`, the attempt includes all that the action's objects depend on.
     """
-    mark, steps, buffers = graph.mark(), len(graph.steps), len(graph.buffers)
+    mark = graph.mark()
+    steps = len(graph.steps)
+    buffers = len(graph.buffers)
     before = set(graph.used_names), set(graph.introspection), set(graph.imported), graph.traits
     is_lenient = graph.lenient
     graph.lenient = False
