@@ -51,6 +51,13 @@ def test_each_public_name_resolves_and_has_a_docstring() -> None:
     assert not hasattr(noria, "Nothing")
 
 
+def test_one_class_catches_every_public_error() -> None:
+    classes = [value for name in noria.__all__ if isinstance(value := getattr(noria, name), type)]
+    errors = [kind for kind in classes if issubclass(kind, Exception) and not issubclass(kind, Warning)]
+    assert len(errors) > 50
+    assert [kind for kind in errors if not issubclass(kind, noria.Error)] == []
+
+
 def test_every_warning_is_public() -> None:
     sources = [path for path in Path(noria.__file__).parent.rglob("*.py") if "guest" not in str(path)]
     warnings = {name for path in sources for name in re.findall(r"\nclass (\w+)\(\w*Warning\)", read(path))}

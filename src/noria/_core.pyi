@@ -9,10 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 from os import PathLike
 from typing import Any, Protocol, final
 
+from noria.primitives.errors import Error
+
 __version__: str
 
 # ---------------------------------------------------------------- errors
-class NoriaError(Exception):
+class NoriaError(Error):
     """Base of every error that an engine raises."""
 
 class InvalidEncoding(NoriaError):

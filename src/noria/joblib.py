@@ -31,6 +31,7 @@ from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
 from noria.native.client.executor import NativeExecutor
 from noria.native.kit import chunks
+from noria.primitives.errors import Error
 from noria.work.capture.state.callers import in_this_context
 from noria.work.results.notices import SandboxWarning
 
@@ -51,7 +52,7 @@ SETUP: Final = frozenset({"env", "initializer", "initargs"})
 USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
 
 
-class InvalidSetting(TypeError):
+class InvalidSetting(TypeError, Error):
     """A setting of the backend is unknown, or given in the wrong place."""
 
 

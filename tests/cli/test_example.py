@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from noria.cli.example import CATALOGUE, FILES, example, files_of
-from noria.cli.shared.errors import BadArgument, CommandError
+from noria.primitives.errors import BadArgument, OperationError
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -78,6 +78,6 @@ def test_the_command_lists_copies_and_prints_the_next_step(tmp_path, monkeypatch
 @pytest.mark.parametrize("taken", ["weather.json", "interfaces"])
 def test_nothing_is_written_if_a_file_exists(tmp_path: Path, taken: str) -> None:
     (tmp_path / taken).write_text("mine")
-    with pytest.raises(CommandError, match=f"{taken} exists already"):
+    with pytest.raises(OperationError, match=f"{taken} exists already"):
         example("oracle", tmp_path)
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {taken: "mine"}

@@ -14,12 +14,12 @@ from noria.cli.job.closing import close_orphaned
 from noria.cli.job.dispute import _pursue
 from noria.cli.mining.folder import KEY, PASSWORD, MineFolder
 from noria.cli.shared import node_access, paid_chain
-from noria.cli.shared.errors import CommandError
 from noria.client.providers.local_network import FILE, HERE
 from noria.client.wallet import open_wallet
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
 from noria.execution.accounts import dev_accounts
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from tests.cli.command import DevProcess, noria_dev, noria_here, rpc
 from tests.cli.test_spellings import flags, tree
@@ -119,7 +119,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def stop_at_the_line(monkeypatch: pytest.MonkeyPatch) -> None:
     def stop(line: str) -> None:
-        raise CommandError(line)
+        raise OperationError(line)
 
     monkeypatch.setattr(paid_chain, "note", stop)
 
@@ -159,7 +159,7 @@ def test_closing_and_disputing_a_stored_job_name_the_chain(
     monkeypatch.setattr("noria.cli.job.closing.wallet_of", lambda job: None)
     stored: Any = SimpleNamespace()
     for payment in (close_orphaned(dev.url, stored, stored), _pursue(dev.url, stored, [stored], True)):
-        with pytest.raises(CommandError, match=r"^chain: noria dev \(id 5132114\) at http://127"):
+        with pytest.raises(OperationError, match=r"^chain: noria dev \(id 5132114\) at http://127"):
             asyncio.run(payment)
 
 

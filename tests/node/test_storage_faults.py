@@ -15,12 +15,12 @@ from noria._core import StoreTruncated
 from noria.chain.blocks.store import BlockStore, BlockStoreError
 from noria.chain.recovery import open_engine
 from noria.cli.run.results import FileResults
-from noria.cli.shared.errors import CommandError
 from noria.market.miner.journal import MinerJournalError, open_journal
 from noria.node import disk_watch
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
 from noria.primitives.disk import databases
+from noria.primitives.errors import OperationError
 from noria.primitives.types import ZERO_HASH
 from tests.network.settings import eventually
 from tests.node.served import served
@@ -71,7 +71,7 @@ def test_a_full_output_is_named_and_resumes(tmp_path, monkeypatch):
     with FileResults(tmp_path / "out") as results, monkeypatch.context() as patch:
         results.add({"line": 1, "result": 1})
         patch.setattr(os, "pwrite", no_space)
-        with pytest.raises(CommandError, match=f"{tmp_path}/out cannot be written: No space.*repeat"):
+        with pytest.raises(OperationError, match=f"{tmp_path}/out cannot be written: No space.*repeat"):
             results.add({"line": 2, "result": 4})
     with FileResults(tmp_path / "out") as results:
         assert [record["line"] for record in results.records()] == [1]

@@ -6,11 +6,13 @@ use noria_network::{Failure, StartError};
 use noria_sandbox::snapshot::SnapshotError;
 use noria_sandbox::{CompileError, LoadError, MachineError, ProfileError, SandboxError};
 use noria_state::StoreError as Store;
-use pyo3::exceptions::{PyException, PyValueError};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::{PyErr, create_exception};
+use pyo3::{PyErr, create_exception, import_exception};
 
-create_exception!(_core, NoriaError, PyException, "Base of every error that an engine raises.");
+import_exception!(noria.primitives.errors, Error);
+
+create_exception!(_core, NoriaError, Error, "Base of every error that an engine raises.");
 create_exception!(_core, InvalidEncoding, NoriaError, "Bytes that are not strict, canonical RLP.");
 create_exception!(_core, InvalidKey, NoriaError, "A key or signature that is not valid on its curve.");
 create_exception!(_core, InvalidTransaction, NoriaError, "A transaction that cannot be accepted: (kind, message).");
@@ -42,6 +44,8 @@ create_exception!(_core, NetworkError, NoriaError, "A network operation failed: 
 /// Add every exception to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     let py = module.py();
+    // The macro would panic if Ctrl-C interrupted its own import.
+    py.import("noria.primitives.errors")?;
     module.add("NoriaError", py.get_type::<NoriaError>())?;
     module.add("InvalidEncoding", py.get_type::<InvalidEncoding>())?;
     module.add("InvalidKey", py.get_type::<InvalidKey>())?;

@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
+from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32, Wei
 
 
-class ChainAccessError(Exception):
+class ChainAccessError(Error):
     """A request to the chain failed.
 
     Attributes

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from noria.chain.work_archive import ArchivedUnit, WorkArchive, archived_unit
 from noria.execution.spec.genesis import GenesisWork
 from noria.execution.spec.parameters import ChainParameters
+from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
 from noria.work.batches import BATCH_RECEIPTS_MAX, Batch, build_batch
 from noria.work.ids import blob_id, unit_id
@@ -18,7 +19,7 @@ from noria.work.receipts import Receipt
 from noria.work.workers import ProgramSource, WorkerPool
 
 
-class UnusableWork(ValueError):
+class UnusableWork(ValueError, Error):
     """The units would carry no weight."""
 
 

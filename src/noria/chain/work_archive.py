@@ -24,6 +24,7 @@ from noria.consensus.certificate import Certificate
 from noria.consensus.wire import FieldOutOfRange, InvalidMessage, Reader, TooManyItems, integer_to_bytes
 from noria.primitives import rlp
 from noria.primitives.disk.files import atomic_file, sync_folder
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.batches import BATCH_BYTES_MAX, BATCH_RECEIPTS_MAX, Batch, BatchError, decode_batch
@@ -46,7 +47,7 @@ Piece: TypeAlias = tuple[int, int] | Hash32
 """The (begin, end) byte range of a part in ``….inputs``, or the hash of a large part."""
 
 
-class WorkArchiveError(Exception):
+class WorkArchiveError(Error):
     """Base class for errors that prevent the miner from building a certificate."""
 
 

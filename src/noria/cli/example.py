@@ -15,8 +15,9 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.cli.shared.help import examples
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 
 EXAMPLES: Final = examples("noria example", "noria example raytrace", "noria example oracle my-feed")
 FILES: Final = Path(__file__).with_name("_example-files")
@@ -152,7 +153,9 @@ def example(
     for path in files:
         blocked = (parent for parent in path.parents if _exists(parent) and not parent.is_dir())
         if taken := path if _exists(path) else next(blocked, None):
-            raise CommandError(f"{taken} exists already: choose another folder: noria example {name} FOLDER")
+            raise OperationError(
+                f"{taken} exists already: choose another folder: noria example {name} FOLDER"
+            )
     for path, content in files.items():
         with writing(path, then="delete the partial copy and repeat the command"):
             path.parent.mkdir(parents=True, exist_ok=True)

@@ -10,9 +10,10 @@ import typer
 from typer._click.exceptions import NoArgsIsHelpError
 from typer.exceptions import Abort, TyperException
 
-from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, describe, report
+from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, report
 from noria.cli.shared.help import examples
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
+from noria.primitives.error_text import describe
 
 COMMANDS: Final = {
     "job": Lazy("job:app", "Run jobs on miners and manage them.", "Compute"),

@@ -11,8 +11,8 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
+from noria.primitives.errors import OperationError
 from noria.work.runtimes import (
     NAMES,
     RuntimeDamaged,
@@ -152,5 +152,5 @@ def verify_runtime(
     pin = pinned(name)
     rebuilding = f"rebuilding from {pin.package} {pin.version}"
     if made != pin.program_id:
-        raise CommandError(f"{rebuilding} gives program 0x{made.hex()}, not the pinned one")
+        raise OperationError(f"{rebuilding} gives program 0x{made.hex()}, not the pinned one")
     print(f"{rebuilding} gives the same program")

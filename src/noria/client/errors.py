@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.work.logs import marked
 from noria.work.receipts import Status
 from noria.work.results.decode import printable
@@ -13,7 +14,7 @@ LOG_LINES: Final = 5
 LINE_LENGTH: Final = 150
 
 
-class UnitFailed(Exception):
+class UnitFailed(Error):
     """Base class for calls that the sandbox terminated. Such a failure is a result and has a receipt.
 
     Attributes

@@ -18,6 +18,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.work.capture.pickled import Pickled
 
@@ -37,7 +38,7 @@ class UnrepeatableRandomNumbers(UserWarning):
     """A program's random numbers depend on a fuel limit that the executor chose while it ran."""
 
 
-class TooFewStreams(ValueError):
+class TooFewStreams(ValueError, Error):
     """A program's fuel limit is too low to give a further equal input its own random numbers."""
 
 

@@ -21,6 +21,7 @@ from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import Error
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.sum_tree import SumTreeError
@@ -38,7 +39,7 @@ OUTPUT_BYTES_MAX: Final = 1 << 20
 REPLICAS_MAX: Final = 64
 
 
-class InvalidReceiptFile(ValueError):
+class InvalidReceiptFile(ValueError, Error):
     """A receipt file is malformed or fails verification; the message gives the reason."""
 
 

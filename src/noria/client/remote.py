@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from noria.client.files.unit_files import UnitFiles
 from noria.client.remote_parts import LentParts
+from noria.primitives.errors import Error
 from noria.work import restore_guest
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.capture.recipes import guest_function, sent_from
@@ -40,7 +41,7 @@ CHANGE_REMEDY: Final = (
 )
 
 
-class CannotLoad(pickle.UnpicklingError):
+class CannotLoad(pickle.UnpicklingError, Error):
     """A `Remote` cannot be unpickled in this process. The message says why."""
 
 

@@ -19,6 +19,7 @@ from noria.client.network_executor import Executor
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.sklearn_tasks import Task, portable
 from noria.execution.spec.parameters import DEVNET
+from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.recipes import sent_from
 from noria.work.guest.kinds import UnencodableValue
@@ -31,7 +32,7 @@ TASK_PATHS: Final = {
 """Where the parts of a single task are in a unit's arguments."""
 
 
-class BlockEnded(RuntimeError):
+class BlockEnded(RuntimeError, Error):
     """A `joblib.Parallel` was used after the end of its ``parallel_config`` block."""
 
 

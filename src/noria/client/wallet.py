@@ -19,6 +19,7 @@ from noria.execution.accounts import SCRYPT_N, AccountError, Keystore, dev_accou
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 
@@ -39,7 +40,7 @@ DISPLACED_SECONDS: Final = 30.0
 JITTER_SECONDS: Final = 1.0
 
 
-class WalletError(Exception):
+class WalletError(Error):
     """The wallet is unusable or underfunded; the message gives the remedy."""
 
 

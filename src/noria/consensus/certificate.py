@@ -17,6 +17,7 @@ from noria.consensus.state import CreditEntry, StateView
 from noria.consensus.weight import SnapshotRow
 from noria.consensus.wire import FieldTooLong, Reader, integer_to_bytes
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.sum_tree import SumTreeError
 from noria.primitives.types import HASH_BYTES, Hash32
@@ -38,7 +39,7 @@ CERTIFICATE_BYTES_MAX: Final = PROOF_BYTES_MAX + (2 + CHUNKS_MAX) * HASH_BYTES +
 """Maximum encoded size of a certificate."""
 
 
-class CertificateError(ValueError):
+class CertificateError(ValueError, Error):
     """A certificate does not prove the work that the draw selects. Base class of the errors below."""
 
 

@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
 from noria.consensus.weight import Snapshot
+from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 
-class ForeignVote(ValueError):
+class ForeignVote(ValueError, Error):
     """A vote in a block matches neither the current nor the previous epoch's tally on this chain."""
 
 

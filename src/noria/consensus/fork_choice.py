@@ -10,13 +10,14 @@ from typing import Final
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import first_slot
 from noria.consensus.votes import Checkpoint
+from noria.primitives.errors import Error
 from noria.primitives.types import ZERO_HASH, Hash32
 
 KNOWN_EPOCHS: Final = 2
 """Epochs after which a chain that lacks a known justified checkpoint is abandoned (protocol 4.7)."""
 
 
-class UnknownAncestor(LookupError):
+class UnknownAncestor(LookupError, Error):
     """The requested ancestor is not among the known blocks."""
 
 

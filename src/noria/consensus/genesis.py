@@ -16,6 +16,7 @@ from noria.consensus.finality import FinalityState, genesis_finality
 from noria.consensus.lottery import Randomness, genesis_randomness
 from noria.consensus.parameters import ChainParameters
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, Address, Hash32
@@ -26,7 +27,7 @@ GENESIS_TAG: Final = b"noria/genesis/1"
 NAME_BYTES_MAX: Final = 64
 
 
-class InvalidGenesis(ValueError):
+class InvalidGenesis(ValueError, Error):
     """A genesis field is invalid. The one-line message names the field and the reason."""
 
 

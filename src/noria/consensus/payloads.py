@@ -11,6 +11,7 @@ from typing import Final
 
 from noria.consensus.lottery import prev_randao
 from noria.consensus.wire import Reader, WrongShape
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address, BlsSignature, Hash32
 
@@ -22,7 +23,7 @@ BLOOM_BYTES: Final = 256
 EXTRA_DATA_BYTES_MAX: Final = 32
 
 
-class PayloadError(ValueError):
+class PayloadError(ValueError, Error):
     """A payload does not match its envelope. Base class of the errors below."""
 
 

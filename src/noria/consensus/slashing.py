@@ -21,6 +21,7 @@ from noria.consensus.state import MinerRecord, StateView
 from noria.consensus.votes import SIGNERS_MAX, Vote, read_vote, vote_fields, vote_message
 from noria.consensus.wire import FieldOutOfRange, Reader, integer_to_bytes
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ADDRESS_BYTES, BLS_SIGNATURE_BYTES, Address, BlsSignature, Hash32
 
@@ -35,7 +36,7 @@ _PROPOSALS: Final = 1
 _VOTES: Final = 2
 
 
-class EvidenceError(ValueError):
+class EvidenceError(ValueError, Error):
     """Evidence does not prove a punishable offence. Base class of the errors below."""
 
 

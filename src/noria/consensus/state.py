@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
+from noria.primitives.errors import Error
 from noria.primitives.types import (
     ADDRESS_BYTES,
     BLS_PUBLIC_KEY_BYTES,
@@ -20,7 +21,7 @@ from noria.primitives.types import (
 from noria.work.batches import BatchCommitment
 
 
-class InvalidState(ValueError):
+class InvalidState(ValueError, Error):
     """No sequence of valid blocks produces this state: the store or the contracts are damaged."""
 
 

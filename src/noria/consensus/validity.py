@@ -28,11 +28,12 @@ from noria.consensus.state import StateView
 from noria.consensus.votes import VoteError, check_aggregate, voters
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.consensus.wire import InvalidMessage
+from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
 from noria.work.ids import BlobId, ProgramId
 
 
-class InvalidBlock(Exception):
+class InvalidBlock(Error):
     """Base class for the reasons why no node will ever accept a block."""
 
     remember: ClassVar[bool] = True
@@ -98,7 +99,7 @@ class PayloadBodyMismatch(InvalidBlock):
     remember = False
 
 
-class NotYet(Exception):
+class NotYet(Error):
     """Base class for the reasons why a node cannot validate a block yet."""
 
 
@@ -118,7 +119,7 @@ class InputMissing(NotYet):
     """The block arrived without the input of its certificate's unit."""
 
 
-class CertificateRefuted(Exception):
+class CertificateRefuted(Error):
     """Re-execution contradicts the receipt. The block is unviable, but not invalid (protocol 4.5)."""
 
 

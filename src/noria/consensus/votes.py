@@ -11,6 +11,7 @@ from noria.consensus.signatures import SignatureScheme
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import FieldOutOfRange, FieldTooLong, InvalidMessage, Reader, integer_to_bytes
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import (
     ADDRESS_BYTES,
@@ -34,7 +35,7 @@ SIGNED_VOTE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + ADDRESS_BYTES + BLS_SIGNA
 AGGREGATE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + BITFIELD_BYTES_MAX + BLS_SIGNATURE_BYTES + 16
 
 
-class VoteError(ValueError):
+class VoteError(ValueError, Error):
     """A vote is invalid. Base class of the errors below."""
 
 

@@ -16,10 +16,11 @@ from noria.consensus.fork_choice import Blocks, ancestors, highest_justified, un
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of, last_waiting_slot, vote_slot
 from noria.consensus.votes import Checkpoint, Vote
+from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 
-class WouldBeSlashable(Exception):
+class WouldBeSlashable(Error):
     """Signing this vote or block could conflict with an earlier signature."""
 
 

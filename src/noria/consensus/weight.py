@@ -13,6 +13,7 @@ from noria.consensus.parameters import ChainParameters
 from noria.consensus.state import CreditEntry, MinerRecord, SnapshotSource, StateView
 from noria.consensus.wire import FieldOutOfRange, Reader
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import ADDRESS_BYTES, BLS_PUBLIC_KEY_BYTES, Address, BlsPublicKey, Hash32
@@ -24,11 +25,11 @@ GAP_SHARE: Final = 4
 """On a halted chain, the bonds share an extra ``1 / GAP_SHARE`` of the weight: a fifth of the new total."""
 
 
-class InvalidSnapshot(ValueError):
+class InvalidSnapshot(ValueError, Error):
     """Snapshot rows are unordered, duplicated, without weight or inconsistent."""
 
 
-class TooManyMiners(ValueError):
+class TooManyMiners(ValueError, Error):
     """More rows than ``MAX_MINERS``."""
 
 

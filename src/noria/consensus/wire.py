@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, final
 
+from noria.primitives.errors import Error
 from noria.primitives.rlp import integer_to_bytes
 
 __all__ = [
@@ -28,7 +29,7 @@ _SHORT: Final = 56
 """RLP encodes lengths from this value on in separate bytes."""
 
 
-class InvalidMessage(ValueError):
+class InvalidMessage(ValueError, Error):
     """The bytes do not encode the expected message. Base class of the errors below."""
 
 

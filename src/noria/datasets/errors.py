@@ -1,7 +1,9 @@
 """The errors of private data sets. A command prints the message, so it must never hold a record."""
 
+from noria.primitives.errors import Error
 
-class DataError(Exception):
+
+class DataError(Error):
     """Work with a data set failed. The message names the wrong value and the remedy."""
 
 

@@ -10,11 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.errors import Error
+
 GRAMINE_VERSION: Final = "1.9"
 INSTALL_GRAMINE: Final = f"install the package of Gramine {GRAMINE_VERSION} from gramineproject.io"
 
 
-class EnclaveUnavailable(Exception):
+class EnclaveUnavailable(Error):
     """The machine cannot build or start an enclave."""
 
     def __init__(self, cause: str, remedy: str) -> None:

@@ -10,12 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from noria.primitives.errors import Error
+
 WORD: Final = 32
 Field = Mapping[str, Any]
 """A parameter in an ABI: its ``name``, its ``type``, and the ``components`` of a struct."""
 
 
-class AbiError(ValueError):
+class AbiError(ValueError, Error):
     """A value does not fit its type, or encoded data is malformed."""
 
 

@@ -22,6 +22,7 @@ import msgspec
 from noria._core import InvalidKey, private_key_address
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
@@ -58,7 +59,7 @@ _MAX_PBKDF2_ROUNDS: Final = 10_000_000
 _FILE_NAME: Final = re.compile(r"UTC--.*--([0-9a-fA-F]{40})")
 
 
-class AccountError(Exception):
+class AccountError(Error):
     """An account or its key file is unusable. The one-line message gives the remedy."""
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol
 
 from noria._core import CallResult
 from noria.execution.contract import Consensus, Contract, MinerRegistry, WorkLedger
+from noria.primitives.errors import Error
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
 PAGE: Final = 256
@@ -25,7 +26,7 @@ GAS_CAP: Final = 1_000_000_000
 _WORD: Final = 32
 
 
-class ContractStateError(Exception):
+class ContractStateError(Error):
     """A system contract call failed: the state is not from a Noria chain, or the store is damaged."""
 
 

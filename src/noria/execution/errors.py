@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from noria.primitives.errors import Error
 
-class ChainStopped(Exception):
+
+class ChainStopped(Error):
     """The chain has stopped or is stopping."""
 
     def __init__(self) -> None:
         super().__init__("the chain has been stopped")
 
 
-class InvalidTimestamp(ValueError):
+class InvalidTimestamp(ValueError, Error):
     """A block timestamp is out of range. The message gives the value and the limit."""
 
 
-class TransactionNotMined(TimeoutError):
+class TransactionNotMined(TimeoutError, Error):
     """A transaction was not mined in time. The message gives its hash and the timeout."""

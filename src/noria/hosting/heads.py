@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from noria.bindings.typed_data import signer_of
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32, Signature
 
@@ -32,7 +33,7 @@ signer: Final = lru_cache(maxsize=1024)(signer_of)
 """`signer_of` with a cache, because messages repeat their signatures."""
 
 
-class InvalidCertificate(ValueError):
+class InvalidCertificate(ValueError, Error):
     """The bytes are not a head that all its members have signed."""
 
 

@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 import httptools
 
 from noria.hosting.messages import RESPONSE_BYTES_MAX
+from noria.primitives.errors import Error
 from noria.primitives.types import MIB
 
 BODY_BYTES_MAX: Final = 2 * MIB
@@ -28,7 +29,7 @@ Headers: TypeAlias = list[tuple[bytes, bytes]]
 """Names are in lower case."""
 
 
-class HttpError(Exception):
+class HttpError(Error):
     """A request gets no response from its application. The message is meant for the visitor."""
 
     def __init__(self, status: int, message: str) -> None:

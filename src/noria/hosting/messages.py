@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from noria.network.config import MEBIBYTE
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
@@ -35,7 +36,7 @@ _Small: TypeAlias = Annotated[bytes, Meta(max_length=4096)]
 _Text: TypeAlias = Annotated[str, Meta(max_length=4096)]
 
 
-class MalformedAppMessage(ValueError):
+class MalformedAppMessage(ValueError, Error):
     """The bytes are not a message of the hosting protocol."""
 
 

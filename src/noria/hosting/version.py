@@ -18,6 +18,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import InvalidKey, PrivateKey, recover_address
 from noria.primitives.types import Address, Hash32
@@ -45,11 +46,11 @@ SERVE: Final = "import noria_adapter.main\nnoria_adapter.main.serve()"
 """The code that answers one request in the start-up's image. It ends with `os._exit`."""
 
 
-class InvalidVersion(ValueError):
+class InvalidVersion(ValueError, Error):
     """A folder is not a version of an application."""
 
 
-class CannotHost(Exception):
+class CannotHost(Error):
     """The owner's files make no version that hosts can run. The message names the cause and the remedy."""
 
 

@@ -8,9 +8,10 @@ from contextlib import contextmanager
 from noria._core import InvalidProof
 from noria.consensus.votes import VoteError
 from noria.consensus.wire import InvalidMessage
+from noria.primitives.errors import Error
 
 
-class LightError(Exception):
+class LightError(Error):
     """Base class of the errors below. Each message has one line."""
 
 

@@ -20,6 +20,7 @@ import msgspec
 from msgspec import Meta
 
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 from noria.work.ids import blob_id, program_id
@@ -616,7 +617,7 @@ _ANSWERS: Final[msgspec.msgpack.Decoder[WorkAnswer]] = msgspec.msgpack.Decoder(W
 _PARTIALS: Final = msgspec.msgpack.Decoder(Partial)
 
 
-class MalformedWorkMessage(ValueError):
+class MalformedWorkMessage(ValueError, Error):
     """The bytes are not a valid work message, or the message exceeds a limit."""
 
 

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import Meta
 
 from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, NATIVE_PROGRAM, Message
+from noria.primitives.errors import Error
 from noria.work.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
 
@@ -52,7 +53,7 @@ VariableName: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00=]+\Z")]
 Argument: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00]*\Z")]
 
 
-class InvalidCall(ValueError):
+class InvalidCall(ValueError, Error):
     """A native unit's header breaks the format or one of its limits."""
 
 

@@ -37,6 +37,7 @@ from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
 from noria.primitives.background import race, stop_tasks
+from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES
 
 INVALID_DATA_PENALTY: Final = -1_000.0
@@ -53,11 +54,11 @@ SLOW_SECONDS: Final = 3.0
 """Time after which an idle peer is also asked for a piece that is still outstanding."""
 
 
-class BlobUnavailable(Exception):
+class BlobUnavailable(Error):
     """No peer delivered the blob. The message gives each peer's failure."""
 
 
-class BlobTooLong(Exception):
+class BlobTooLong(Error):
     """The blob exceeds the size limit."""
 
 

@@ -8,11 +8,12 @@ from typing import Final, TypeVar
 
 from noria._core import NetworkError
 from noria.consensus.wire import InvalidMessage
+from noria.primitives.errors import Error
 
 _T = TypeVar("_T")
 
 
-class TransportError(Exception):
+class TransportError(Error):
     """A transport operation failed. The message gives the reason."""
 
     @property
@@ -85,7 +86,7 @@ class AnswerMalformed(RequestFailed):
     """The response is malformed or exceeds the protocol's size limit."""
 
 
-class Refusal(Exception):
+class Refusal(Error):
     """Raised by a handler to refuse a request. The peer receives the first 256 bytes of the message."""
 
 

@@ -17,6 +17,7 @@ from noria.market.messages import Attestation, Hash, Miner, Signed
 from noria.oracle.fetching.connections import Response
 from noria.oracle.fetching.page import EVIDENCE_BYTES_MAX, FetchError, Page
 from noria.oracle.fetching.target import check_headers, encode_request, parse_url
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Address, Hash32
@@ -27,7 +28,7 @@ _PROVOKED_STATUSES: Final = (403, 408, 418, 429, 503)
 """The host can cause these by withholding or repeating a request."""
 
 
-class InvalidEvidence(Exception):
+class InvalidEvidence(Error):
     """Evidence does not prove that an enclave fetched the pages."""
 
 

@@ -12,12 +12,13 @@ from noria.execution.system_contracts import artifact
 from noria.oracle.hub.state import Round
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address, create2_address
+from noria.primitives.errors import Error
 from noria.primitives.types import ADDRESS_BYTES, ZERO_HASH, Address
 
 _MIRROR: Final = Contract("FeedMirror")
 
 
-class MirrorError(Exception):
+class MirrorError(Error):
     """A mirror cannot be deployed, verified or updated."""
 
 

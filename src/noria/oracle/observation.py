@@ -9,6 +9,7 @@ from typing import Final, Self
 
 from noria.execution.spec.parameters import BASIS_POINTS
 from noria.oracle.terms import DEFAULT_SPREAD, SIGNERS_MAX
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import InvalidKey, PrivateKey, recover_address
 from noria.primitives.types import ZERO_HASH, Address, Hash32
@@ -22,7 +23,7 @@ _HEAD: Final = struct.Struct(">QI32s")
 _CURVE_ORDER: Final = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 
 
-class InvalidReport(ValueError):
+class InvalidReport(ValueError, Error):
     """A report or an observation is malformed, or the hub would not count it."""
 
 

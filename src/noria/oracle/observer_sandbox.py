@@ -15,6 +15,7 @@ from noria.inference.engine.language_model import LanguageModel
 from noria.inference.models.errors import ModelProblem
 from noria.inference.models.store import ModelStore
 from noria.oracle.computations.metering import OverLimit, allowed_seconds, run_within
+from noria.primitives.errors import Error
 from noria.work.folders import compiled_folder
 from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes import NAMES, RuntimeProblem, ensure_installed, installed, pinned
@@ -51,7 +52,7 @@ _FAULTS: Final = (
 )
 
 
-class CannotObserve(RuntimeError):
+class CannotObserve(RuntimeError, Error):
     """The fault lies with this machine. A reporter signs nothing, because others may get a value."""
 
 

@@ -15,6 +15,7 @@ from noria.oracle import trusted_json
 from noria.oracle.fetching.page import CONTENT_BYTES_MAX, EVIDENCE_BYTES_MAX, Page
 from noria.oracle.sources.document import InvalidArguments, InvalidSource, SourceDocument, parse_source
 from noria.oracle.sources.urls import decode_arguments
+from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES, UINT64_MAX
 from noria.work.capture import archive, values
 from noria.work.capture.recipes import StepRef, encode_with_refs
@@ -29,7 +30,7 @@ RecordedPage = tuple[int, int, bytes, str, bytes, bytes]
 """Status, date, content, URL, hash of the certificate, evidence."""
 
 
-class InvalidRecord(ValueError):
+class InvalidRecord(ValueError, Error):
     """Bytes are not a record, or not the record of the observation that is being checked."""
 
 

@@ -15,6 +15,7 @@ from noria.oracle.hub.views import read_calendar, read_panel
 from noria.oracle.observation import Observation, Report, error_value, is_number, quorum, text_value
 from noria.oracle.terms import SIGNERS_MAX, TEXT_BYTES_MAX, TRY_DELAYS_SECONDS, Kind
 from noria.primitives.addresses import create_address
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
@@ -27,7 +28,7 @@ _RETURN_REST: Final = bytes.fromhex("600b380380600b5f395ff3")
 """Code that returns the bytes after it, as in `OracleHub`."""
 
 
-class InvalidAnswer(ValueError):
+class InvalidAnswer(ValueError, Error):
     """No panel could give this result for this source."""
 
 

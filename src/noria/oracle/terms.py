@@ -11,6 +11,7 @@ from typing import Final, Self
 from noria.execution.spec.parameters import BASIS_POINTS
 from noria.execution.system_contracts import ORACLE_FEED, ORACLE_HUB
 from noria.primitives.addresses import create2_address
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32
 
@@ -36,7 +37,7 @@ TRY_DELAYS_SECONDS: Final = (0, 10, 60)
 _SOURCE_TERMS: Final = struct.Struct(">22sBBQ20s12s")
 
 
-class InvalidTerms(ValueError):
+class InvalidTerms(ValueError, Error):
     """The hub would refuse these terms."""
 
 

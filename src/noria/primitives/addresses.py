@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from noria.primitives import rlp
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, Address, Hash32
 
 
-class WrongChecksum(ValueError):
+class WrongChecksum(ValueError, Error):
     """A mixed-case address fails its EIP-55 checksum, probably because of a typing error."""
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final, Literal
 
+from noria.primitives.errors import Error
 from noria.primitives.types import UINT256_MAX, Wei
 
 Unit = Literal["wei", "gwei", "NOR"]
@@ -22,7 +23,7 @@ _AMOUNT = re.compile(r"(0|[1-9][0-9]*)(?:\.([0-9]+))? ?([A-Za-z]*)")
 _UNITS: Final[dict[str, Unit]] = {unit.lower(): unit for unit in DECIMALS}
 
 
-class InvalidAmount(ValueError):
+class InvalidAmount(ValueError, Error):
     """Base class of the errors for invalid amounts."""
 
 

@@ -1,15 +1,45 @@
-"""Errors that several layers raise: a node that refuses to start, and a setting with a wrong value."""
+"""The base of Noria's errors, and the errors that several layers raise."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import ClassVar, Self
 
 
-class NodeError(Exception):
+class Error(Exception):
+    """The base of every error that Noria defines. Your own function's exceptions keep their class."""
+
+
+class OperationError(Error):
+    """An operation failed. The message names the wrong value and the remedy.
+
+    A command that ends with this error exits with its `exit_code`.
+    """
+
+    exit_code = 1
+
+
+class BadArgument(OperationError):
+    """A value from the user is invalid. The exit code is 2, as for any usage error."""
+
+    exit_code = 2
+
+
+@contextmanager
+def bad_argument(*kinds: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Turn these errors into `BadArgument`, with `prefix` before their message."""
+    try:
+        yield
+    except kinds as error:
+        raise BadArgument(f"{prefix}{error}") from None
+
+
+class NodeError(Error):
     """A node cannot start. The one-line message names the wrong value and the remedy."""
 
 
-class SettingError(Exception):
+class SettingError(Error):
     """One setting has a wrong value. The message is its name, `setting`, followed by the `problem`."""
 
     separator: ClassVar[str] = ": "

@@ -10,6 +10,8 @@ import binascii
 import re
 from typing import Final
 
+from noria.primitives.errors import Error
+
 MAX_DATA_BYTES: Final = 16 << 20
 """Default size limit of `parse_data`."""
 
@@ -17,7 +19,7 @@ _DIGITS = re.compile(r"[0-9a-fA-F]+")
 _SHOWN_CHARACTERS = 40
 
 
-class InvalidHex(ValueError):
+class InvalidHex(ValueError, Error):
     """Base class of the errors for invalid hexadecimal text."""
 
 

@@ -6,13 +6,15 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, TypeVar
 
+from noria.primitives.errors import Error
+
 Choice = TypeVar("Choice")
 Result = TypeVar("Result")
 
 STAGGER_SECONDS: Final = 0.25
 
 
-class AllFailed(Exception):
+class AllFailed(Error):
     """Every attempt failed. `errors` has their errors in the order of the choices."""
 
     def __init__(self, errors: Sequence[BaseException]) -> None:

@@ -10,10 +10,12 @@ from collections import deque
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
+from noria.primitives.errors import Error
+
 Event = TypeVar("Event")
 
 
-class SubscriptionClosed(Exception):
+class SubscriptionClosed(Error):
     """The subscription has ended.
 
     Attributes

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import HASH_BYTES, UINT64_MAX, Hash32
 
@@ -30,7 +31,7 @@ _SUMS: Final = struct.Struct(">32xQQ")
 _PAIR_BYTES: Final = 2 * NODE_BYTES
 
 
-class SumTreeError(ValueError):
+class SumTreeError(ValueError, Error):
     """Base class of the errors for invalid trees and paths."""
 
 

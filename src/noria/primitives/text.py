@@ -25,3 +25,9 @@ def mask_unprintable(text: str) -> str:
 def printable_json(text: str) -> str:
     """Return valid JSON with the same value and digits, and only characters that can be printed."""
     return "".join(c if c.isprintable() else " " if c in "\t\r\n" else json.dumps(c)[1:-1] for c in text)
+
+
+def one_line(text: str) -> str:
+    """Collapse a message to one line and replace control characters that could affect the terminal."""
+    joined = " ".join(text.split())
+    return mask_unprintable(joined)

@@ -6,13 +6,14 @@ import os
 from dataclasses import dataclass, field, fields
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.types import MIB
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 """Always accepted in the ``Host`` header. Other names must be configured, to prevent DNS rebinding."""
 
 
-class InvalidRpcConfig(ValueError):
+class InvalidRpcConfig(ValueError, Error):
     """An RPC server setting has an invalid value."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from noria.execution.reverts import revert_reason
+from noria.primitives.errors import Error
 
 PARSE_ERROR: Final = -32700
 INVALID_REQUEST: Final = -32600
@@ -20,7 +21,7 @@ NOT_MINED: Final = 4
 HISTORY_REMOVED: Final = 4444
 
 
-class RpcError(Exception):
+class RpcError(Error):
     """An error for the client: ``code``, ``message`` and optional JSON ``data``."""
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
@@ -30,7 +31,7 @@ class RpcError(Exception):
         self.data = data
 
 
-class ParamError(ValueError):
+class ParamError(ValueError, Error):
     """An argument is invalid for its type. The dispatcher adds the argument's position."""
 
 

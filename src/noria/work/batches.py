@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.sum_tree import (
     LEAVES_MAX,
@@ -49,7 +50,7 @@ PROOF_BYTES_MAX: Final = RECEIPT_BYTES + PATH_NODES_MAX * NODE_BYTES
 """Maximum size of an encoded proof."""
 
 
-class BatchError(ValueError):
+class BatchError(ValueError, Error):
     """Base class of errors for invalid batches and proofs."""
 
 

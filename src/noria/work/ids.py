@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final, NewType
 
 from noria._core import BLAKE3_LEAF_BYTES, blake3_leaf, blake3_root
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import HASH_BYTES, UINT64_MAX, Hash32
 
@@ -24,11 +25,11 @@ UNIT_TAG: Final = b"noria/unit/1"
 _UNIT: Final = struct.Struct(">12s32s32sQ")
 
 
-class InvalidId(ValueError):
+class InvalidId(ValueError, Error):
     """A value is not a valid id."""
 
 
-class InvalidFuelLimit(ValueError):
+class InvalidFuelLimit(ValueError, Error):
     """A fuel limit does not fit in 64 bits."""
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.sum_tree import SumNode
 from noria.primitives.types import (
@@ -47,7 +48,7 @@ class Status(IntEnum):
     OUTPUT_LIMIT = 5
 
 
-class ReceiptError(ValueError):
+class ReceiptError(ValueError, Error):
     """Base class of errors for malformed receipts and invalid claims."""
 
 

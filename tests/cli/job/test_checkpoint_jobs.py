@@ -6,10 +6,10 @@ import time
 import pytest
 
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError
 from noria.client.providers.light.folder import write_folder
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.processes import start_nodes, stop_nodes
+from noria.primitives.errors import OperationError
 from tests.cli.command import file_with, noria
 from tests.cli.job.test_market_commands import command, events_until
 from tests.cli.market_network import User, running_network
@@ -22,7 +22,7 @@ def status_when(url, condition):
         try:
             if condition(status := Endpoint(url).call("noria_status")):
                 return status
-        except CommandError:
+        except OperationError:
             pass  # The node is starting.
         time.sleep(0.2)
 

@@ -15,9 +15,8 @@ from noria.cli.mining.folder import (
     SavedNetwork,
     read_account,
 )
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.execution.accounts import AccountError
-from noria.primitives.errors import NodeError
+from noria.primitives.errors import BadArgument, NodeError, OperationError
 
 
 def test_keys_are_made_once(tmp_path: Path) -> None:
@@ -62,7 +61,7 @@ def test_an_interrupted_setup_is_completed(tmp_path: Path) -> None:
 def test_one_process_mines_in_it(tmp_path: Path) -> None:
     with (
         MineFolder(tmp_path / "miner"),
-        pytest.raises(CommandError, match=r"is in use by process \d+: stop it"),
+        pytest.raises(OperationError, match=r"is in use by process \d+: stop it"),
     ):
         MineFolder(tmp_path / "miner")
     MineFolder(tmp_path / "miner").__exit__()
@@ -73,7 +72,7 @@ def test_a_folder_of_other_things_is_left_alone(tmp_path: Path) -> None:
     with pytest.raises(BadArgument, match="contains letters but no miner"):
         MineFolder(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["letters"]
-    with pytest.raises(CommandError, match="cannot be used: Not a directory"):
+    with pytest.raises(OperationError, match="cannot be used: Not a directory"):
         MineFolder(tmp_path / "letters" / "miner")
 
 
@@ -81,7 +80,7 @@ def test_without_its_password_nothing_is_made_anew(tmp_path: Path) -> None:
     with MineFolder(tmp_path / "miner") as folder:
         folder.identity()
     (tmp_path / "miner" / PASSWORD).unlink()
-    with MineFolder(tmp_path / "miner") as folder, pytest.raises(CommandError, match="password is missing"):
+    with MineFolder(tmp_path / "miner") as folder, pytest.raises(OperationError, match="password is missing"):
         folder.identity()
     (tmp_path / "miner" / PASSWORD).write_text("another\n")
     with MineFolder(tmp_path / "miner") as folder, pytest.raises(AccountError, match="wrong password"):
@@ -106,7 +105,7 @@ def test_damaged_settings_are_named(tmp_path: Path, content: str) -> None:
     with MineFolder(tmp_path) as folder:
         assert folder.settings() == SavedNetwork()
         (tmp_path / SETTINGS).write_bytes(content.encode("latin-1"))
-        with pytest.raises(CommandError, match=r"mine\.json cannot be read"):
+        with pytest.raises(OperationError, match=r"mine\.json cannot be read"):
             folder.settings()
         folder.remember(SavedNetwork("chain", ["a"]))
         assert folder.settings() == SavedNetwork("chain", ["a"])

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError
 from noria.node.devnet.layout import load_network
+from noria.primitives.errors import OperationError
 from tests.childchain.scenarios.processes import until
 from tests.childchain.scenarios.worlds import empty_world
 
@@ -45,7 +45,7 @@ async def test_a_new_miner_takes_a_seat_leaves_and_returns(tmp_path):
             assert node.call("noria_record", ZERO) is None
             assert node.call("noria_record", ZERO, status["signer"]) is None
             assert node.call("noria_observations", ZERO, 5) == []
-            with pytest.raises(CommandError, match="too large"):
+            with pytest.raises(OperationError, match="too large"):
                 node.call("noria_observations", ZERO, hex(2**63))
 
             await run("network", "up", "--oracle", "--dir", folder)

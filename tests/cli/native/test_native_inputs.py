@@ -9,12 +9,12 @@ from noria.cli.native.lines import Line, plan_lines
 from noria.cli.native.map import CommandMap
 from noria.cli.native.record import NAME, Ending, opened_record
 from noria.cli.run.folder import UnitFolder
-from noria.cli.shared.errors import CommandError
 from noria.client.files.unit_files import UnitFiles
 from noria.native.calls import PROGRAM, Call
 from noria.native.client.future import NativeFuture
 from noria.native.client.result import NativeResult
 from noria.native.outputs import pack_output
+from noria.primitives.errors import OperationError
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
@@ -59,7 +59,7 @@ def test_a_line_is_the_text_of_one_argument(form: str) -> None:
 )
 def test_a_bad_map_is_refused_whole(data: bytes, words: str) -> None:
     Path("map.txt").write_bytes(data)
-    with pytest.raises(CommandError, match=words):
+    with pytest.raises(OperationError, match=words):
         plan_lines(("echo", "{}"), "map.txt", None)
 
 
@@ -104,17 +104,17 @@ def test_a_folder_serves_one_run_and_one_command() -> None:
 
     with (
         opened_record(Path("out"), ["ecoh"], b"1"),
-        pytest.raises(CommandError, match="is running a command"),
+        pytest.raises(OperationError, match="is running a command"),
     ):
         open_and_write("ecoh", b"1")
     open_and_write("ecoh", b"1", "exit code 127")
     open_and_write("echo", b"1")
-    with pytest.raises(CommandError, match=r"another command, `echo`.*another --output-dir"):
+    with pytest.raises(OperationError, match=r"another command, `echo`.*another --output-dir"):
         open_and_write("cat", b"1")
-    with pytest.raises(CommandError, match="other --files"):
+    with pytest.raises(OperationError, match="other --files"):
         open_and_write("echo", b"2")
     Path("out", NAME, "run").write_text("?")
-    with pytest.raises(CommandError, match="is damaged"):
+    with pytest.raises(OperationError, match="is damaged"):
         open_and_write("echo", b"1")
 
 

@@ -19,8 +19,8 @@ from noria.cli.mining.log import RotatingLog, last_lines
 from noria.cli.network.group import operating, process, service
 from noria.cli.network.group.folder import Member, running_pid
 from noria.cli.network.group.leaving import StillVoting
-from noria.cli.shared.errors import CommandError
 from noria.execution.spec.chain_spec import ChainSpec
+from noria.primitives.errors import OperationError
 from noria.primitives.types import ZERO_HASH
 from noria.work.folders import cache_folder
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
@@ -281,7 +281,7 @@ def test_a_terminal_is_asked_before_keys_are_deleted(
     for name in ("node/chain.json", "miner.key.json"):
         (folder / name).touch()
     monkeypatch.setattr("sys.stdin", type("Terminal", (io.StringIO,), {"isatty": lambda _: True})(answer))
-    with pytest.raises(CommandError, match="nothing was stopped") if is_kept else nullcontext():
+    with pytest.raises(OperationError, match="nothing was stopped") if is_kept else nullcontext():
         operating.down(folder, Member("uni", "code"), remove=True, is_named=True)
     assert (folder / "miner.key.json").exists() == is_kept
 
@@ -298,7 +298,7 @@ def test_keys_that_finality_still_needs_go_only_with_yes(
     monkeypatch.setattr(operating, "leave_voting_set", stuck)
     (tmp_path / "member").mkdir()
     key = file_with(tmp_path / "member" / "miner.key.json", "")
-    with nullcontext() if is_sure else pytest.raises(CommandError, match="nothing was deleted"):
+    with nullcontext() if is_sure else pytest.raises(OperationError, match="nothing was deleted"):
         operating.down(key.parent, Member("uni", "code"), remove=True, is_named=True, is_sure=is_sure)
     assert key.exists() != is_sure
     assert ("absent machine" in capsys.readouterr().err) == is_sure

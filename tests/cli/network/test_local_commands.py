@@ -7,9 +7,9 @@ import pytest
 
 from noria.cli.network import local_nodes
 from noria.cli.network.commands import _save_pointer
-from noria.cli.shared.errors import CommandError
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
+from noria.primitives.errors import OperationError
 from tests.cli.command import assert_one_line_error, noria_here
 
 pytestmark = pytest.mark.slow
@@ -47,6 +47,6 @@ def test_a_refused_connection_is_named_only_if_the_wait_fails(
     network = Network(tmp_path, (NodeEntry("node-1", "peer", "0x", 1, int(no_node.partition(":")[2])),))
     network.save()
     monkeypatch.setattr(local_nodes, "running", lambda *_: 1)
-    with pytest.raises(CommandError, match=r"not ready after 0 s: node-1: .*refused"):
+    with pytest.raises(OperationError, match=r"not ready after 0 s: node-1: .*refused"):
         local_nodes.await_milestone(network, local_nodes.Until.BLOCKS, 0)
     assert capsys.readouterr().err == "waiting: node-1 does not answer yet\n"

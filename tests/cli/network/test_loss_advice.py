@@ -5,7 +5,7 @@ import io
 import pytest
 
 from noria.cli.network.group import leaving
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 ADDRESS = "0x" + "11" * 20
 BALANCE = f"the balance of {ADDRESS} of 5 NOR"

@@ -10,10 +10,10 @@ import pytest
 from noria.cli.mining.folder import read_account
 from noria.cli.mining.native import NativeOptions
 from noria.cli.network.group.folder import load_member
-from noria.cli.shared.errors import BadArgument
 from noria.node.config import load_config
 from noria.node.errors import InvalidConfiguration
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria
 from tests.cli.network import test_group
 from tests.cli.network.test_group import LOCAL, QUICK_FOUNDER, Computer, Computers, line_with

@@ -7,9 +7,9 @@ import pytest
 
 from noria.bindings.members import is_member, read_retired, vouch
 from noria.cli.network import members
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 from tests.hosting.chain import BEFORE_REPAIRS, OWNER, STRANGER, hosting_chain, miner_key
 
 pytestmark = pytest.mark.slow
@@ -70,14 +70,14 @@ async def test_votes_that_cannot_work_are_named_and_not_sent(chain, run):
         (0, members.admit, [GUEST], "this founder has retired"),
         (7, members.expel, [GUEST], "joined after the start"),
     ):
-        with pytest.raises(CommandError, match=problem):
+        with pytest.raises(OperationError, match=problem):
             await run(founder, command, argument)
     assert chain.chain.head.number == number
 
 
 @pytest.mark.parametrize("chain", [BEFORE_REPAIRS], indirect=True)
 async def test_without_the_fork_founders_admit_but_cannot_retire(chain, run):
-    with pytest.raises(CommandError, match="lacks the fork repairs: run `noria network upgrade`"):
+    with pytest.raises(OperationError, match="lacks the fork repairs: run `noria network upgrade`"):
         await run(0, members.retire, FOUNDERS[0], yes=True)
     assert await read_retired(chain.access) is None
     assert (await run(0, members.admit, [GUEST])).endswith(f"{GUEST} is a member.\n")

@@ -21,13 +21,13 @@ from noria.cli.network.upgrade.commands import chain_app, network_app, parse_tim
 from noria.cli.network.upgrade.group import default_seconds
 from noria.cli.network.upgrade.single import upgrade_folder
 from noria.cli.network.upgrade.stored import StoredChain
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS
 from noria.execution.spec.upgrades import scheduled
 from noria.node.dev.node import DevConfig, DevNode
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.node_folder import NodeFolder
+from noria.primitives.errors import BadArgument, OperationError
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
 from tests.fixtures import REPOSITORY
 
@@ -86,7 +86,7 @@ def test_a_member_adopts_the_only_time_or_picks_one() -> None:
     assert agreed(OLD, {"a": OLD, "b": SOON}, NOW + 120) == SOON
     assert agreed(SOON, {"a": OLD}, NOW + 120) == SOON
     with pytest.raises(
-        CommandError, match=r"this machine has wages.* at 2027-01-15T08:01:00Z; b has .*02:00Z"
+        OperationError, match=r"this machine has wages.* at 2027-01-15T08:01:00Z; b has .*02:00Z"
     ):
         agreed(SOON, {"a": OLD, "b": LATER}, NOW)
 
@@ -176,7 +176,7 @@ def test_a_terminal_is_asked_before_blocks_are_deleted(
 ) -> None:
     chain, before = StoredChain(node), precious(node)
     monkeypatch.setattr("sys.stdin", type("Terminal", (io.StringIO,), {"isatty": lambda _: True})(answer))
-    with pytest.raises(CommandError, match="nothing was changed") if is_kept else nullcontext():
+    with pytest.raises(OperationError, match="nothing was changed") if is_kept else nullcontext():
         upgrade_folder(node, chain.newest_seconds, is_sure=False)
     assert bool(stores(node)) == (chain.node.specification(None) == chain.spec) == is_kept
     assert precious(node) == before
@@ -191,7 +191,7 @@ def test_a_copy_beside_the_blocks_is_not_deleted(node: Path) -> None:
 def test_of_two_commands_the_slower_one_changes_nothing(node: Path) -> None:
     slower = StoredChain(node)
     upgrade_folder(node, slower.newest_seconds + 1, is_sure=False)
-    with pytest.raises(CommandError, match="another command"):
+    with pytest.raises(OperationError, match="another command"):
         slower.store(scheduled(slower.spec, slower.newest_seconds, 0), lambda: None)
     assert StoredChain(node).newest_seconds == slower.newest_seconds
 

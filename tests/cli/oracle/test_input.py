@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cli.oracle.feed_options import Timing, feed_terms
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.quantities import parse_basis_points, parse_seconds, parse_value
 from noria.oracle.terms import FeedTerms
+from noria.primitives.errors import BadArgument
 from tests.cli.command import assert_one_line_error, noria_here
 
 

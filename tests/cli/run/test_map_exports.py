@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.shared.errors import CommandError
+from noria.primitives.errors import OperationError
 from tests.cli.run.test_map_inputs import ANY, calls, rows, values
 
 DOSE = "def main(name, dose): ..."
@@ -54,7 +54,7 @@ def test_one_column_beside_row_labels(tmp_path: Path) -> None:
 def test_a_header_without_a_cell_for_the_labels(tmp_path: Path, capsys: Any) -> None:
     assert named(tmp_path, "name\tdose\nTP53\ta\t1.5\n", "t.tsv") == RECORDS[:1]
     assert "ignored as a row label" in capsys.readouterr().err
-    with pytest.raises(CommandError, match="expected 2 cells"):
+    with pytest.raises(OperationError, match="expected 2 cells"):
         named(tmp_path, "name,dose\na,1,5\nb,2,5\n", "t.csv")
 
 
@@ -68,7 +68,7 @@ def test_tables_of_numpy(tmp_path: Path, separator: str, source: str) -> None:
         [{"x": x, "y": y} for x, y in table]
     )
     np.savetxt(bare, table, delimiter=separator)
-    with pytest.raises(CommandError, match="is not a header"):
+    with pytest.raises(OperationError, match="is not a header"):
         named(tmp_path, bare.getvalue(), "t.txt", source)
 
 
@@ -81,7 +81,7 @@ def test_json_of_pandas_is_a_call_for_each_row(tmp_path: Path, orient: Any, inde
 def test_json_that_may_be_a_table_or_one_call(tmp_path: Path, capsys: Any) -> None:
     labelled = FRAME.set_axis(["x", "y", "z"])
     assert named(tmp_path, labelled.to_json(orient="index"), "t.json") == RECORDS
-    with pytest.raises(CommandError, match='orient="records"'):
+    with pytest.raises(OperationError, match='orient="records"'):
         named(tmp_path, labelled.to_json(), "t.json")
     assert named(tmp_path, labelled.to_json(), "t.jsonl") == [json.loads(labelled.to_json())]
     assert len(named(tmp_path, f"{FRAME.to_json()}\n" * 2, "t.json")) == 2
@@ -163,6 +163,6 @@ PIECES = [*' ,;\t\n\n"#[]{}:', "name", "dose", "1", "1.5", "NA", "nan", '"0"', '
 def test_any_text_is_read_or_refused(tmp_path_factory: Any, pieces: list[str], name: str) -> None:
     folder, text = tmp_path_factory.mktemp("any"), "".join(pieces)
     for source in (ONE, DOSE, ANY):
-        with contextlib.suppress(CommandError):
+        with contextlib.suppress(OperationError):
             numbers = [number for number, *_ in calls(folder, text, name, source)]
             assert numbers == sorted(set(numbers))

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from noria.cli.run.inputs.errors import MalformedLine
 from noria.cli.run.inputs.parameters import FunctionParameters, read_parameters
 from noria.cli.run.inputs.reading import InputFormat, open_inputs
-from noria.cli.shared.errors import CommandError
+from noria.primitives.errors import OperationError
 
 FUNCTION = "def main(x, power=2, *, name=None): ..."
 ANY = "def main(**row): ..."
@@ -92,7 +92,7 @@ def test_one_line_with_an_array_is_one_call_unless_it_cannot_be(tmp_path: Path) 
 
 
 def test_an_array_that_may_be_one_call_or_several_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(CommandError, match=r"one call or one call per element: rename it to \.jsonl"):
+    with pytest.raises(OperationError, match=r"one call or one call per element: rename it to \.jsonl"):
         calls(tmp_path, "[3, 2]", "a.json")
     assert calls(tmp_path, "[3, 2]", "a.json", "def main(x): ...") == [(1, [3], {}), (2, [2], {})]
     assert calls(tmp_path, "[\n3,\n2\n]", "a.json") == [(1, [3], {}), (2, [2], {})]
@@ -122,7 +122,7 @@ def test_elements_longer_than_a_read_are_whole(tmp_path: Path) -> None:
     ],
 )
 def test_a_document_with_a_fault_says_where(tmp_path: Path, text: str, words: str) -> None:
-    with pytest.raises(CommandError) as caught:
+    with pytest.raises(OperationError) as caught:
         calls(tmp_path, text, "a.json")
     assert words in str(caught.value)
 
@@ -234,7 +234,7 @@ def test_all_cells_of_a_column_decide_what_they_are(tmp_path: Path, cells: str, 
     ],
 )
 def test_an_ambiguous_column_is_reported_once(tmp_path: Path, cells: str, words: list[str]) -> None:
-    with pytest.raises(CommandError) as caught:
+    with pytest.raises(OperationError) as caught:
         values(tmp_path, cells)
     assert all(word in str(caught.value) for word in words), caught.value
     assert values(tmp_path, cells, texts=["x"]) == cells.split("|")
@@ -243,7 +243,7 @@ def test_an_ambiguous_column_is_reported_once(tmp_path: Path, cells: str, words:
 def test_the_user_can_name_the_decimal_mark(tmp_path: Path) -> None:
     assert values(tmp_path, "1,234", decimal=",") == [1.234]
     assert values(tmp_path, "1.234", decimal=".") == [1.234]
-    with pytest.raises(CommandError, match="thousands"):
+    with pytest.raises(OperationError, match="thousands"):
         values(tmp_path, "1,234", decimal=".")
 
 
@@ -266,7 +266,7 @@ def test_the_user_can_name_the_decimal_mark(tmp_path: Path) -> None:
     ],
 )
 def test_a_table_that_does_not_fit_is_refused_before_any_call(tmp_path: Path, table: str, words: str) -> None:
-    with pytest.raises(CommandError) as caught:
+    with pytest.raises(OperationError) as caught:
         calls(tmp_path, table)
     assert words in str(caught.value)
 
@@ -275,7 +275,7 @@ def test_a_table_that_does_not_fit_is_refused_before_any_call(tmp_path: Path, ta
 def test_a_short_last_row_is_complete_only_with_a_line_ending(tmp_path: Path, end: str) -> None:
     table = end.join(["x,power", *["1,2"] * 15, "1"])
     assert len(calls(tmp_path, table + end)) == 16
-    with pytest.raises(CommandError, match="truncated"):
+    with pytest.raises(OperationError, match="truncated"):
         calls(tmp_path, table)
 
 
@@ -298,7 +298,7 @@ def test_excel_leaves_out_empty_last_columns(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a", "a.json"])
 def test_another_code_page_is_reported_once_with_what_it_may_be(tmp_path: Path, name: str) -> None:
     text = {"a.csv": TABLE, "a.json": '[\n"Zoë"\n]\n'}.get(name, LINES)
-    with pytest.raises(CommandError) as caught:
+    with pytest.raises(OperationError) as caught:
         calls(tmp_path, text.encode("cp1252"), name)
     assert "is not UTF-8: line" in str(caught.value)
     assert "'Zoë" in str(caught.value)
@@ -321,7 +321,7 @@ def test_another_code_page_is_reported_once_with_what_it_may_be(tmp_path: Path, 
 def test_an_invalid_input_is_refused_with_a_remedy(
     tmp_path: Path, data: bytes, reading: dict[str, Any], words: str
 ) -> None:
-    with pytest.raises(CommandError) as caught:
+    with pytest.raises(OperationError) as caught:
         calls(tmp_path, data, **reading)
     assert words in str(caught.value)
 

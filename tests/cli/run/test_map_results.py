@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cli.run.results import FileResults
-from noria.cli.shared.errors import BadArgument, CommandError
+from noria.primitives.errors import BadArgument, OperationError
 
 
 def record(line: int, **more: Any) -> dict[str, Any]:
@@ -43,7 +43,7 @@ def test_results_are_found_again_by_line_and_unit(tmp_path: Path) -> None:
         )
         assert results.lookup(4, "") is None
         for line, unit in [(1, "b"), (2, ""), (3, "c")]:
-            with pytest.raises(CommandError, match=f"line {line} from a different script"):
+            with pytest.raises(OperationError, match=f"line {line} from a different script"):
                 results.lookup(line, unit)
 
 
@@ -85,7 +85,7 @@ def test_results_of_removed_lines_are_reported(tmp_path: Path) -> None:
     fill(path, [1, 2, 3])
     with FileResults(path) as results:
         results.lookup(2, f"{2:064x}")
-        with pytest.raises(CommandError, match="line 3, which is no longer in the input"):
+        with pytest.raises(OperationError, match="line 3, which is no longer in the input"):
             results.finish()
     assert lines_of(path) == [1, 2, 3]
 
@@ -118,16 +118,16 @@ def test_a_file_with_something_else_is_left_alone(tmp_path: Path, content: bytes
 
 def test_only_one_writer_at_a_time(tmp_path: Path) -> None:
     path = tmp_path / "out"
-    with FileResults(path), pytest.raises(CommandError, match="written by another process"):
+    with FileResults(path), pytest.raises(OperationError, match="written by another process"):
         FileResults(path)
     with FileResults(path) as results:
         assert results.lookup(1, "") is None
 
 
 def test_an_unwritable_file_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(CommandError, match="cannot be written"):
+    with pytest.raises(OperationError, match="cannot be written"):
         FileResults(tmp_path / "missing" / "out")
-    with pytest.raises(CommandError, match="cannot be written"):
+    with pytest.raises(OperationError, match="cannot be written"):
         FileResults(tmp_path)
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(BadArgument, match="not a regular file"):

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from noria.cli.shared.errors import CommandError
+from noria.primitives.errors import OperationError
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.cli.test_paid_chain import PAYING, SIGNED, files  # noqa: F401
 from tests.cli.test_spellings import flags, tree
@@ -70,7 +70,7 @@ WITHOUT_WALLET = {
 
 
 async def give_up(node):
-    raise CommandError("no node answers")
+    raise OperationError("no node answers")
 
 
 @pytest.fixture

@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 
 from noria.cli.run.results import FileResults
-from noria.cli.shared.errors import CommandError
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
@@ -17,6 +16,7 @@ from noria.market.requester.reservations import UnreservedFunds
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
 from noria.work.capture.values import encode
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.ids import program_id
@@ -297,5 +297,5 @@ def test_a_rewritten_file_stays_locked(tmp_path):
     with FileResults(tmp_path / "out") as results:
         results.add({"line": 1, "result": 0, "miners": [LIAR]})
         assert list(results.discard({LIAR})) == [1]
-        with pytest.raises(CommandError, match="another process"):
+        with pytest.raises(OperationError, match="another process"):
             FileResults(tmp_path / "out")

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from noria.cli.app.deploy import Terms
-from noria.cli.shared.errors import BadArgument
 from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.hub.views import State
+from noria.primitives.errors import BadArgument
 from noria.primitives.types import NOR
 from tests.hosting.chain import BUDGET, OWNER, PRICE, STRANGER, USE, hosting_chain, miner_key
 

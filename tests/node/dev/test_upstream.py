@@ -10,11 +10,11 @@ import pytest
 
 from noria._core import UpstreamFailure
 from noria.cli.shared import endpoint
-from noria.cli.shared.errors import CommandError
 from noria.node.dev.forking import upstream
 from noria.node.dev.forking.forked_state import ForkedState
 from noria.node.dev.forking.upstream import UpstreamNode, UpstreamRefusal
 from noria.node.dev.node import DevConfig, DevNode
+from noria.primitives.errors import OperationError
 
 BLOCK = {"number": "0x5", "hash": "0x" + "ab" * 32, "timestamp": "0x9", "gasLimit": "0x100", "gasUsed": "0x0"}
 
@@ -178,7 +178,7 @@ def test_a_command_gives_up_on_an_answer_that_trickles(server, monkeypatch):
 
     monkeypatch.setattr(endpoint, "WAIT_SECONDS", 0.2)
     server.answer = lambda _: trickle
-    with pytest.raises(CommandError, match="did not answer within"):
+    with pytest.raises(OperationError, match="did not answer within"):
         endpoint.Endpoint(server.origin).call("eth_chainId")
 
 
@@ -187,7 +187,7 @@ def test_a_command_reads_an_answer_up_to_its_limit(server, monkeypatch):
     node, size = endpoint.Endpoint(f"{server.origin}/a?b"), len('{"id": 1, "result": "0x1"}')
     monkeypatch.setattr(endpoint, "MAX_ANSWER_BYTES", size)
     assert (node.quantity("eth_chainId"), server.seen[0][1]) == (1, "/a?b")
-    with pytest.raises(CommandError, match=f"sent more than {size} bytes"):
+    with pytest.raises(OperationError, match=f"sent more than {size} bytes"):
         node.call("eth_getCode")
 
 

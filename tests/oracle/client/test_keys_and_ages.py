@@ -8,7 +8,6 @@ import pytest
 
 from noria.cli.oracle.source_options import CheckOptions
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import CommandError
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.errors import NoFreshValue
 from noria.oracle.client.serving import FeedSigner
@@ -20,6 +19,7 @@ from noria.oracle.sources.document import build_source
 from noria.oracle.sources.file import read_source
 from noria.oracle.sources.trial import SourceFailed
 from noria.oracle.terms import FeedDefinition, FeedTerms
+from noria.primitives.errors import OperationError
 from noria.primitives.types import ZERO_HASH
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.oracle.https import PATIENCE, HttpsServer, Reply
@@ -88,7 +88,7 @@ def test_accepting_old_pages_keeps_the_other_checks(site):
     site.pages["/price"] = {"last": 5, "date": "2020-01-01"}
     assert first_check(accepts_old_pages=True).number == 5 * 10**8
     site.pages["/price"] = {"last": 0, "date": "2020-01-01"}
-    with pytest.raises(CommandError, match="1 warning"):
+    with pytest.raises(OperationError, match="1 warning"):
         first_check(accepts_old_pages=True)
 
 

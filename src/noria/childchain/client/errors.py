@@ -1,7 +1,9 @@
 """Errors on the user's side of a child chain. Each message gives the remedy."""
 
+from noria.primitives.errors import Error
 
-class ChildError(Exception):
+
+class ChildError(Error):
     """An operation on a child chain failed."""
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from noria.primitives.errors import Error
 
-class OperatorError(Exception):
+
+class OperatorError(Error):
     """An operator cannot go on. The one-line message gives the cause and the remedy."""

@@ -13,6 +13,7 @@ from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import read_gateway
 from noria.childchain.rules import MAX_BATCH_BYTES, MAX_BLOCK_ENTRIES
+from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import PrivateKey, recover_address
@@ -25,7 +26,7 @@ UNCOMMITTED_MAX: Final = 65_536
 """Blocks that a follower stores on the operator's word between two commits."""
 
 
-class FalseAnnouncement(Exception):
+class FalseAnnouncement(Error):
     """An announced block is malformed, invalid, or not signed by the operator."""
 
 

@@ -10,11 +10,12 @@ from typing import Final
 
 from noria.primitives.disk.databases import open_database
 from noria.primitives.disk.storage_faults import database_files, remedy
+from noria.primitives.errors import Error
 
 VERSION: Final = 1
 
 
-class ReplicaError(Exception):
+class ReplicaError(Error):
     """A child chain cannot be rebuilt or stored on this machine. The message gives the remedy."""
 
 

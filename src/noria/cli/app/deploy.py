@@ -23,7 +23,6 @@ from noria.cli.app.session import (
     valid_name,
 )
 from noria.cli.run.display import show_log
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, address_option, amount_option
@@ -40,6 +39,7 @@ from noria.hosting.hub import money
 from noria.hosting.hub.calls import ALLOWED_MAX
 from noria.hosting.version import Update
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.ids import BlobId
@@ -189,11 +189,11 @@ def rollback(
         async with session(name, node, key) as now:
             owner = Owner(now.links, await now.lease.read(), key)
             if not (current := (survey := await owner.survey()).update):
-                raise CommandError(f"{name} cannot roll back: {survey.problem}")
+                raise OperationError(f"{name} cannot roll back: {survey.problem}")
             kept = [each for each in owner.versions(survey) if each.root != current.root]
             if not (old := next((each for each in kept if to in (None, each.number)), None)):
                 numbers = ", ".join(str(each.number) for each in kept) or "none"
-                raise CommandError(
+                raise OperationError(
                     f"{name} serves version {current.number}; other versions that hosts keep: {numbers}"
                 )
             note(f"returning to the code of version {old.number}")
@@ -272,14 +272,14 @@ async def _install(
         confirmed = await owner.install(version, chunks, is_static=is_static, seconds=seconds, state=state)
     except StartFailed as log:
         show_log(str(log).encode())
-        raise CommandError(
+        raise OperationError(
             "the start-up has failed on the hosts, so the version and the state stay as they were"
         ) from None
     except HostsFailed as error:
         if len((await owner.survey()).answers) > 1:
             raise
         name = now.lease.name
-        raise CommandError(
+        raise OperationError(
             f"{error}. Fewer than two hosts answer. If they are gone for good, `noria app restore {name} "
             f"FILE --force` draws new ones. Without a backup, run `noria app close {name} --force` and deploy"
         ) from None

@@ -10,7 +10,6 @@ import typer
 
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.cli.app.session import ForceOption, NameArgument, dates, money_fields, paid_for, session
-from noria.cli.shared.errors import BadArgument, writing
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
@@ -19,6 +18,8 @@ from noria.cli.shared.output import note, show, warn
 from noria.hosting.client.owner import Owner
 from noria.hosting.hub.views import State
 from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument
 from noria.primitives.times import format_duration, format_time
 
 app = typer.Typer()

@@ -16,7 +16,6 @@ import typer
 
 from noria.cli.app.run import EntryOption, EnvFileOption, state_folder
 from noria.cli.app.session import session, show_bytes, valid_name
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption
@@ -26,6 +25,7 @@ from noria.hosting.client.commands import Command, InvalidCommand, Report
 from noria.hosting.client.local_commands import execute_locally
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.packing import pack, read_variables
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.keys import PrivateKey
 
 PASSED: Final = "DJANGO_SUPERUSER_"

@@ -12,7 +12,6 @@ from typing import Annotated, TextIO
 import typer
 
 from noria.bindings.access import ChainAccessError
-from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import note, warn
 from noria.client.job.setup import requester_transport
@@ -25,6 +24,8 @@ from noria.hosting.hub.views import App
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
 from noria.primitives.amounts import short_amount
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time
 from noria.work.results.decode import printable
@@ -66,9 +67,9 @@ class Session:
                 with writing(path := Path(f"{self.lease.name}-{date}-{backup.state.id.hex()[:8]}.tar")):
                     backup.save(path, self.lease.key)
                 note(f"saved a backup in {path}")
-            except (HostsFailed, HttpError, CommandError) as error:
+            except (HostsFailed, HttpError, OperationError) as error:
                 if not force:
-                    raise CommandError(
+                    raise OperationError(
                         f"{error}; nothing has changed, and --force gives up the state"
                     ) from None
                 warn(f"no backup: {error}")

@@ -20,7 +20,6 @@ from noria.cli.app.session import (
     session,
     show_bytes,
 )
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, connected
@@ -35,6 +34,8 @@ from noria.hosting.hub import money
 from noria.hosting.hub.views import PAGE, App, State, read_app, read_name_count, read_named
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 from noria.work.results.decode import printable
 
@@ -132,7 +133,7 @@ def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> No
             record = await now.lease.read()
             entries, faults = await Owner(now.links, record, key).logs()
         if len(faults) == len(record.hosts):
-            raise CommandError(f"no host gives its log: see `noria app status {name}`")
+            raise OperationError(f"no host gives its log: see `noria app status {name}`")
         for host, fault in faults.items():
             warn(f"the log of {checksum_address(host)} is missing: {fault}")
         for time, text in entries:
@@ -200,7 +201,7 @@ def get(
                 await hosts.close()
 
     if (code := asyncio.run(run())) >= 400:
-        raise CommandError(f"{name} has answered with the status {code}")
+        raise OperationError(f"{name} has answered with the status {code}")
 
 
 def _standing(record: App) -> str:

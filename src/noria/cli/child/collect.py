@@ -13,7 +13,6 @@ from noria.childchain.client.names import find_child
 from noria.childchain.client.payments import reach_operator, sign_payment, submit
 from noria.childchain.genesis import child_chain_id
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, address_option, connected
@@ -23,6 +22,7 @@ from noria.execution.system_contracts import PORTAL
 from noria.portal.client.debts import plan_collection
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument
 
 EXAMPLES: Final = examples("noria child collect --account 0x…", "noria child collect --child farm")
 

@@ -13,7 +13,6 @@ from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import Session
 from noria.cli.child.session import run_session
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, connected
@@ -22,6 +21,7 @@ from noria.cli.shared.output import note, show
 from noria.portal.client import delivery
 from noria.portal.status import Status
 from noria.portal.tracking import locate
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
@@ -95,7 +95,7 @@ def deliver(
             if (status := await locate(id, {MAIN: access})) is None:
                 if len(known := known_children(access.genesis_root)) == 1:
                     return known[0].number
-                raise CommandError("the main chain does not know this id: name its child with --child")
+                raise OperationError("the main chain does not know this id: name its child with --child")
             if child := status.chain or status.home:
                 return child
             finish(await delivery.deliver_on_main(access, key, status, print_step, gas))

@@ -14,7 +14,6 @@ from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Transfer
 from noria.cli.child.session import claim_fields, run_session, token_fields, transfer_fields
 from noria.cli.shared.child_options import MAX_FEE, ChildArgument, MaxFeeOption, ParentOption
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, address_option, amount_option
@@ -24,6 +23,7 @@ from noria.portal.client import leaving, tokens
 from noria.portal.client.delivery import deliver
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Address
 
 app = typer.Typer()
@@ -220,7 +220,7 @@ def leave(
         remaining_tokens=[token_fields(*each) for each in staying],
     )
     if left.problems:
-        raise CommandError("; ".join(left.problems))
+        raise OperationError("; ".join(left.problems))
 
 
 def _amount_or_token(amount: str, token: str | None) -> tuple[int, Address | None]:

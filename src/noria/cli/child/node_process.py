@@ -26,7 +26,6 @@ from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
 from noria.cli.child.courier import hire
 from noria.cli.child.node_options import FIRST_PORT, Serving
-from noria.cli.shared.errors import BadArgument, CommandError, describe
 from noria.cli.shared.version import client_version
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
@@ -34,6 +33,8 @@ from noria.portal.courier.service import Courier
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.background import race
+from noria.primitives.error_text import describe
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import format_duration
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
@@ -89,7 +90,7 @@ def run(command: Coroutine[Any, Any, None], log_level: str, owner: int | None = 
     try:
         uvloop.run(main())
     except StoreLocked as error:
-        raise CommandError(
+        raise OperationError(
             f"this child's node is already running, so stop it first: {describe(error)}"
         ) from None
 
@@ -100,9 +101,9 @@ def folder_of(child: KnownChild, data_dir: Path | None, role: str) -> Path:
 
 
 async def state_of(access: RpcAccess, child: KnownChild) -> ChildState:
-    """Return the hub's record of a child, or raise `CommandError`."""
+    """Return the hub's record of a child, or raise `OperationError`."""
     if (state := await read_child(access, child.number)) is None:
-        raise CommandError(
+        raise OperationError(
             f"the main chain at {access.url} has no child {child.number}: `noria child list` shows the "
             "children, and `noria child start` with a new name creates one"
         )

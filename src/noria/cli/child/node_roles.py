@@ -39,7 +39,6 @@ from noria.childchain.replica.chain import Replica
 from noria.cli.child.courier import dismiss
 from noria.cli.child.node_options import Serving, Terms
 from noria.cli.child.node_process import WaitPrinter, flush, folder_of, print_line, serve, state_of
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.node_access import amount_option, connected
 from noria.client.providers.node_url import InvalidUrl
 from noria.client.providers.rpc_access import RpcAccess
@@ -47,6 +46,7 @@ from noria.client.wallet import NoFaucet, faucet
 from noria.execution.chain import TRANSACTION_GAS_CAP
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 from noria.rpc.http.server import check_address
@@ -96,12 +96,12 @@ async def start(
             remember_child(child := KnownChild(access.genesis_root, number, reference))
         state = await state_of(access, child)
         if state.operator is None:
-            raise CommandError(
+            raise OperationError(
                 f"{child.label} has no operator: become it with `noria child take {child.reference}`, or "
                 f"recover a former bond with `noria child retire {child.reference}`"
             )
         if state.operator != key.address:
-            raise CommandError(
+            raise OperationError(
                 f"{checksum_address(state.operator)} operates {child.label}, and this account is "
                 f"{checksum_address(key.address)}: use the operator's key, or `noria child follow`"
             )
@@ -174,7 +174,7 @@ async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: 
         if state.bond_owner != key.address and not await read_owed(access, key.address):
             if await dismiss(access, child, key, folder_of(child, data_dir, "operator")):
                 return
-            raise CommandError(
+            raise OperationError(
                 f"{account} has no bond on {child.label}: it was returned or slashed, or another key has it"
             )
         policy = await _policy(access, Terms(), await read_limits(access, child.number))
@@ -186,7 +186,7 @@ async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: 
                 reason = (
                     node.problem or node.operator.committer.problem or f"{account} may lack money for gas"
                 )
-                raise CommandError(f"the last blocks are not committed, so repeat this command: {reason}")
+                raise OperationError(f"the last blocks are not committed, so repeat this command: {reason}")
             await recover_bond(node.follower, node.sender, WaitPrinter())
             left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
         await dismiss(access, child, key, config.folder)
@@ -263,7 +263,7 @@ async def _check_nothing_to_resume(access: RpcAccess, account: Address, records:
             known.add(created_child(result))
     for number in range(count, max(count - CHILDREN_SEARCHED, 0), -1):
         if number not in known and (state := await read_child(access, number)) and state.operator == account:
-            raise CommandError(
+            raise OperationError(
                 f"this account already operates child {number}, which has no name on this machine: continue "
                 f"it with `noria child start {number}`, or add --new to pay the bond for another child"
             )
@@ -279,7 +279,7 @@ async def _provide(access: RpcAccess, account: Address, amount: int, purpose: st
     try:
         await faucet(access, account, missing)
     except NoFaucet:
-        raise CommandError(
+        raise OperationError(
             f"{checksum_address(account)} has {exact_amount(balance)}, but needs {exact_amount(amount)} "
             f"for {purpose} and {exact_amount(gas)} for gas, and no faucet has that much: send money to it"
         ) from None

@@ -16,10 +16,10 @@ from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import Session, open_replica
 from noria.childchain.client.tokens import Token, Transfer
 from noria.childchain.messages import Message
-from noria.cli.shared.errors import one_line
 from noria.cli.shared.node_access import connected
 from noria.node.logs import configure_logging
 from noria.primitives.keys import PrivateKey
+from noria.primitives.text import one_line
 
 _T = TypeVar("_T")
 

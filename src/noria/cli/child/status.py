@@ -26,7 +26,6 @@ from noria.childchain.hub.views import read_child, read_count
 from noria.childchain.replica.chain import Replica
 from noria.cli.child.session import message_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
@@ -38,6 +37,8 @@ from noria.portal.client.tokens import stuck_transfers
 from noria.portal.status import Debt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
+from noria.primitives.errors import OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address, Hash32
 
@@ -106,7 +107,7 @@ def add(
             child = find_child(access.genesis_root, number)
             await final_child(access, child)
         if (other := lookup_child(child.parent, name)) is not None and other.number != number:
-            raise CommandError(
+            raise OperationError(
                 f"{name} is already child {other.number}: rename that one, or use another name"
             )
         remember_child(replace(child, name=name, url=url or child.url))

@@ -18,7 +18,6 @@ from noria.cli.data.owner_options import (
     open_folder,
     published,
 )
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
@@ -41,6 +40,7 @@ from noria.datasets.trials.readings import find_doubts
 from noria.datasets.trials.runs import Trials
 from noria.market.enclaves.rule import protection_of
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.text import mask_unprintable
 
 AccountsOption = Annotated[
@@ -120,7 +120,7 @@ def _try_on_sample(folder: PrivateFolder, new: Approval, texts: list[str]) -> No
     failures = sum(each.result is None for each in outcomes)
     if failures == len(outcomes):
         advice = "; ".join(["see its log above", *grave])
-        raise CommandError(f"the script fails on the sample, so it is not approved: {advice}")
+        raise OperationError(f"the script fails on the sample, so it is not approved: {advice}")
     if grave:
         raise BadArgument(f"not approved: {'; '.join(grave)}")
     if failures:
@@ -209,7 +209,9 @@ def revoke(
     if {*named} - {ANYBODY} and any(ANYBODY in each.accounts for each in left):
         warn("a revoked account can still run what is approved for anybody: --for anybody ends that")
     if not count and not everything:
-        raise CommandError("no approval in force matches, so nothing has changed: check the script and --for")
+        raise OperationError(
+            "no approval in force matches, so nothing has changed: check the script and --for"
+        )
 
 
 @app.command("list", epilog=examples("noria data list"))

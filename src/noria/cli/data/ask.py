@@ -10,7 +10,6 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.data.inquiries import DataSetsArgument, by_label, split_words
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option, connected
@@ -35,6 +34,7 @@ from noria.datasets.hub.views import State
 from noria.datasets.scripts import check_arguments, read_approvable
 from noria.datasets.trials.doubts import doubts_before_asking
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.text import mask_unprintable
 
 EXIT_CODES: Final = {"failed": 3, "refused": 4, "expired": 5, "open": 6}
@@ -140,8 +140,8 @@ def _show_several(answers: dict[str, DataAnswer], terms: Terms, json_output: boo
         raise _failure(f"{error}{advice}", min(codes, default=EXIT_FLAGGED)) from None
 
 
-def _failure(message: str, exit_code: int) -> CommandError:
-    error = CommandError(message)
+def _failure(message: str, exit_code: int) -> OperationError:
+    error = OperationError(message)
     error.exit_code = exit_code
     return error
 

@@ -21,7 +21,6 @@ from noria.cli.data.owner_options import (
     published,
 )
 from noria.cli.data.sample import agreed_sample, checked_sample
-from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, amount_option, connected
@@ -43,6 +42,8 @@ from noria.datasets.owner.rules import read_rules
 from noria.execution.system_contracts import DATA_MARKET
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 
 app = typer.Typer()
@@ -97,7 +98,7 @@ def publish(
             folder = known
             check_simulation(wanted, chain, options.node)
             if not known and not await covered_fuel(access, wanted, wanted.price):
-                raise CommandError(f"the price does not cover the gas of an answer: raise it in {rules}")
+                raise OperationError(f"the price does not cover the gas of an answer: raise it in {rules}")
             if folder is None:
                 assert data is not None
                 parent = options.folder or parent_of(chain)
@@ -112,9 +113,9 @@ def publish(
             call = publish_call(listing.data_hash, listing.key, listing.price, listing.note)
             entry = await _bring_about(access, key, folder, call, lambda _: True)
             if entry.note != listing.note:
-                raise CommandError(f"the sample or the rules in {folder.path} have changed: restore them")
+                raise OperationError(f"the sample or the rules in {folder.path} have changed: restore them")
             if not entry.is_open:
-                raise CommandError(f"{wanted.name} is closed for ever: publish the data under another name")
+                raise OperationError(f"{wanted.name} is closed for ever: publish the data under another name")
             if not known and entry.price != wanted.price:
                 warn(f"{wanted.name} keeps its price: `noria data price` changes it")
             if unchecked := folder.rules_in_force().warning():
@@ -214,7 +215,7 @@ async def _bring_about(
         problem = error
     if (entry := await read_set(access, folder.set)) and holds(entry):
         return entry
-    raise CommandError(f"{problem}: repeat the command")
+    raise OperationError(f"{problem}: repeat the command")
 
 
 async def _terms(access: ChainAccess, entry: Published) -> str:

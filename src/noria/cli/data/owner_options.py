@@ -10,7 +10,6 @@ from typing import Annotated
 import typer
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import note
@@ -19,6 +18,7 @@ from noria.datasets.hub.views import Published, read_set
 from noria.datasets.owner.decisions import Author
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 
 NameArgument = Annotated[str, typer.Argument(help="The data set's name in its rules.", metavar="NAME")]
@@ -63,7 +63,7 @@ def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
             root = asyncio.run(chain())
         except (NoNode, ChainAccessError) as error:
             places = " or ".join(f"--folder {each.path.parent}" for each in found)
-            raise CommandError(
+            raise OperationError(
                 f"several chains have {name}, and no node says which: pass {places}"
             ) from error
         found = [each for each in found if each.chain == root]
@@ -88,5 +88,5 @@ async def published(access: ChainAccess, folder: PrivateFolder, options: OwnerOp
     folder.check_chain(access.genesis_root, options.node)
     if (found := await read_set(access, folder.set)) is None:
         name = folder.rules.name
-        raise CommandError(f"the chain does not have {name}: run `noria data publish --resume {name}`")
+        raise OperationError(f"the chain does not have {name}: run `noria data publish --resume {name}`")
     return found

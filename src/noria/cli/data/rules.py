@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
-from noria.cli.shared.errors import bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.datasets.errors import DataError
 from noria.datasets.owner.rules import SMALLEST_GROUP_MAX
+from noria.primitives.errors import bad_argument
 
 app = typer.Typer()
 

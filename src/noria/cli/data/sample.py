@@ -8,13 +8,14 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, writing
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.output import confirm, note, show, warn
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.invention import ROWS, ROWS_MAX, ROWS_MIN, InventedSample, invent_sample
 from noria.datasets.samples.preview import preview
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument
 
 app = typer.Typer()
 

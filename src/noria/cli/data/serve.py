@@ -14,7 +14,7 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_floor_price
 from noria.cli.data.owner_options import NameArgument, OwnerOptions, open_folder, owner_key, published
-from noria.cli.shared.errors import CommandError, one_line, show_warning
+from noria.cli.shared.errors import show_warning
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
@@ -29,6 +29,8 @@ from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.node.logs import configure_logging
 from noria.primitives.daemon_calls import call_in_daemon
 from noria.primitives.disk.file_lock import lock_as_owner
+from noria.primitives.errors import OperationError
+from noria.primitives.text import one_line
 
 app = typer.Typer()
 
@@ -50,7 +52,7 @@ def serve(
     rules = folder.rules
     lock = (folder.path / "serve.lock").open("a+")
     if holder := lock_as_owner(lock):
-        raise CommandError(f"process {holder} already serves {name}: leave it running, or stop it first")
+        raise OperationError(f"process {holder} already serves {name}: leave it running, or stop it first")
 
     async def work() -> None:
         async with connected(options.node, pays=True) as access:

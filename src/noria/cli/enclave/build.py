@@ -9,11 +9,11 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.help import examples
 from noria.enclave.image import HARDWARE_NOTICE, REBUILD, SCIENCE_SIZES_GIB, SIZES_GIB, image_folder
 from noria.enclave.image_build import build_images
 from noria.enclave.image_tools import Gramine
+from noria.primitives.errors import BadArgument
 from noria.work.runtimes import SCIENCE, ensure_installed, stderr_progress
 
 EXAMPLES: Final = examples(

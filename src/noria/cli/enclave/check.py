@@ -10,12 +10,14 @@ import typer
 
 from noria.attestation.download import INTEL_PCS, CollateralUnavailable, service_address
 from noria.cli.shared.checks import print_checks
-from noria.cli.shared.errors import EXIT_FAILURE, bad_argument, one_line
+from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
 from noria.enclave.image import HARDWARE_NOTICE
 from noria.enclave.machine_check import Report, check_machine
 from noria.enclave.machine_facts import Machine
 from noria.node.logs import configure_logging
+from noria.primitives.errors import bad_argument
+from noria.primitives.text import one_line
 from noria.work.runtimes import stderr_progress
 
 EXAMPLES: Final = examples("noria enclave check", "noria enclave check --pccs https://localhost:8081 --json")

@@ -9,7 +9,7 @@ from typing import Final
 
 from noria.attestation.collateral import Collateral
 from noria.attestation.quotes import trim_quote
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 from noria.primitives.text import as_utf8
 
 _MAX_FILE_BYTES: Final = 1 << 20

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 _YEAR_10000: Final = 253_402_300_800
 _DATES: Final = ("%Y-%m-%d", "%Y/%m/%d", "%d %B %Y", "%d %b %Y", "%B %d %Y", "%b %d %Y")

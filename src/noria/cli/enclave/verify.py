@@ -17,9 +17,10 @@ from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import FRESH_SECONDS, SIMULATED_NOTICE, Claims
 from noria.cli.enclave.quote_files import read_collateral, read_quote
 from noria.cli.enclave.times import parse_time
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 
 EXAMPLES: Final = examples(
@@ -82,7 +83,7 @@ def verify(
                     {"valid": False, "simulated": is_simulated, "error": error.kind, "message": message}
                 )
             )
-        raise CommandError(f"{quote_file} is not valid{_notice(is_simulated)}: {message}") from None
+        raise OperationError(f"{quote_file} is not valid{_notice(is_simulated)}: {message}") from None
     if json_output:
         shortfall = find_shortfall(claims)
         findings = {"outdated": outdated} | ({"shortfall": shortfall.reason} if shortfall else {})

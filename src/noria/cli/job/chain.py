@@ -17,7 +17,6 @@ from noria.bindings.market.events import OPENED_TOPIC, Opened, decode_event, job
 from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.cli.job.store import ELSEWHERE, find_job, node_of, view_of
-from noria.cli.shared.errors import BadArgument, one_line
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import warn
 from noria.client.disputes.reading import read_disputes, unread_disputes
@@ -32,7 +31,9 @@ from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
 from noria.market.requester.status import JobView
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
+from noria.primitives.text import one_line
 
 CHAIN_SECONDS: Final = 60.0
 """Time limit for completing the journal. A command then continues with what the journal has."""

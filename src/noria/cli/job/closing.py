@@ -9,7 +9,6 @@ from typing import Final
 from noria.bindings.sending import TransactionSender
 from noria.cli.job.chain import read_on_chain, settle
 from noria.cli.job.store import FINAL_STATES, node_of, wallet_of
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.node_access import requester_access
 from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs, end_job
 from noria.client.providers.local_network import NoNode
@@ -17,6 +16,7 @@ from noria.client.providers.network_access import RequesterAccess
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, StoredJob
+from noria.primitives.errors import OperationError
 
 END_SECONDS: Final = 120.0
 """Longest time that `noria job cancel` waits for a job to end."""
@@ -34,9 +34,9 @@ def await_end(journal: JobJournal, stored: StoredJob) -> str:
         if now.state in FINAL_STATES or (now.state == "closing" and not now.is_alive):
             return f"job {now.number} is {now.state}" if now.number is not None else "the job has ended"
         if not now.is_alive:
-            raise CommandError("the job's process exited before closing the job: run this command again")
+            raise OperationError("the job's process exited before closing the job: run this command again")
         time.sleep(POLL_SECONDS)
-    raise CommandError(
+    raise OperationError(
         f"process {stored.pid} did not close the job within {END_SECONDS:g} s: stop that process, then run "
         "this command again"
     )
@@ -49,7 +49,7 @@ async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJo
     except NoNode:
         if node or not node_of(stored):
             raise
-        raise CommandError(
+        raise OperationError(
             f"the job ran on chain 0x{stored.chain.hex()[:8]}…, whose node {stored.node} does not answer: "
             "restart that network, or name another of its nodes with --node. If the network was deleted, "
             "nothing is left to recover"
@@ -60,7 +60,7 @@ async def _close(node: str | None, journal: JobJournal, stored: StoredJob) -> st
     wallet = wallet_of(stored)
     async with requester_access(node or node_of(stored), pays=True) as access:
         if access.genesis_root != stored.chain:
-            raise CommandError(
+            raise OperationError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"
             )
         deadline = time.monotonic() + END_SECONDS

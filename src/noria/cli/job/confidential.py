@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from noria.cli.run.results import RECORD_BYTES_MAX
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.market.enclaves.rule import EnclaveRule, InvalidRule
+from noria.primitives.errors import BadArgument, bad_argument
 
 PROTECTIONS: Final = ("", "simulated", "attested")
 """From the weakest to the strongest; see `noria.market.enclaves.rule.protection_of`."""

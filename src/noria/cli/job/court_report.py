@@ -15,12 +15,13 @@ from noria.bindings.court.calls import COURT
 from noria.bindings.court.events import REVEALED_TOPIC, Revealed, decode_event
 from noria.bindings.court.values import CONVICTIONS_MAX, MAJORITY, SEATS, Answer, Case, Stage
 from noria.cli.run.display import run_unit
-from noria.cli.shared.errors import BadArgument, CommandError, describe
 from noria.cli.shared.node_access import requester_access
 from noria.client.disputes.report import stage_text
 from noria.client.job.setup import installed_source
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
+from noria.primitives.error_text import describe
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Hash32
 from noria.work.ids import blob_id
@@ -32,7 +33,7 @@ _UNIT: Final = re.compile(r"(?:0x)?([0-9a-f]{4,64})(?:…|\.\.\.)?")
 
 
 def show_case(name: str | None, node: str | None, *, run: bool, json_output: bool) -> None:
-    """Print a case. Raise `CommandError` if it does not exist, or if this machine contradicts its jury."""
+    """Print a case. Raise `OperationError` if it does not exist, or if this machine contradicts its jury."""
     case, answers, jurors, unit_input = asyncio.run(_read(node, _parse(name)))
     result = next((answer for answer, seats in answers.items() if seats >= MAJORITY), None)
     if case.stage < Stage.OVER or case.is_void:
@@ -62,7 +63,7 @@ def show_case(name: str | None, node: str | None, *, run: bool, json_output: boo
     else:
         _print(case, values)
     if result and local and result != local:
-        raise CommandError(
+        raise OperationError(
             "this machine contradicts the jury: run this command on another machine to compare"
         )
 
@@ -97,7 +98,7 @@ async def _read(
 
 async def _find(access: ChainAccess, wanted: int | str | None) -> Case:
     if not (count := await views.read_case_count(access)):
-        raise CommandError("the court has had no case yet")
+        raise OperationError("the court has had no case yet")
     if not isinstance(wanted, str):
         if case := await views.read_case(access, count if wanted is None else wanted):
             return case

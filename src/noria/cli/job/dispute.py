@@ -11,7 +11,6 @@ import typer
 
 from noria.cli.job.chain import read_dispute_values
 from noria.cli.job.store import find_job, node_of, opened_journal, wallet_of
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
 from noria.cli.shared.output import note
@@ -21,6 +20,7 @@ from noria.client.disputes.reading import OTHER_CHAIN
 from noria.client.disputes.report import dispute_values
 from noria.client.disputes.values import Dispute, State
 from noria.market.requester.journal import JobJournal, StoredJob
+from noria.primitives.errors import OperationError
 
 app = typer.Typer()
 
@@ -58,16 +58,16 @@ def dispute(
         ]
         if not jobs:
             name = "your jobs have" if number is None else f"job {number} has"
-            raise CommandError(
+            raise OperationError(
                 f"nothing to dispute: {name} found no invalid result. The court refunds a job only if a "
                 "replica or an audit has caught a miner; `noria example court` shows such a case"
             )
         found = asyncio.run(_pursue(node, journal, jobs, yes))
     _print([dispute_values(each) for each in found], json_output)
     if any(each.state is State.READY for each in found):
-        raise CommandError("a new case needs your consent: run this command again with --yes")
+        raise OperationError("a new case needs your consent: run this command again with --yes")
     if not all(each.is_finished for each in found):
-        raise CommandError("a refund is not possible now, for the reason above")
+        raise OperationError("a refund is not possible now, for the reason above")
 
 
 async def _pursue(node: str | None, journal: JobJournal, jobs: list[StoredJob], yes: bool) -> list[Dispute]:
@@ -75,7 +75,7 @@ async def _pursue(node: str | None, journal: JobJournal, jobs: list[StoredJob], 
         # Job numbers repeat across chains.
         stored = next((job for job in jobs if job.chain == access.genesis_root), None)
         if stored is None:
-            raise CommandError(OTHER_CHAIN)
+            raise OperationError(OTHER_CHAIN)
         consent = partial(obtain_consent, given=yes or None, node=node, say=note)
         return await Pursuit(access, wallet_of(stored), journal, stored, consent, note).run()
 

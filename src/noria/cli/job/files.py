@@ -11,7 +11,7 @@ import typer
 from noria.cli.run.file_options import FilesOption, OutputDirOption
 from noria.cli.run.inputs.reading import MAP_HELP
 from noria.cli.run.program import is_program
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 
 @dataclass(frozen=True, slots=True)

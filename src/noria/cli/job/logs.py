@@ -8,13 +8,13 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.job.store import JobArgument, find_job, job_values, opened_journal
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Signature
 from noria.work.receipts import ReceiptError, decode_receipt
@@ -92,9 +92,9 @@ def _receipt_values(stored: StoredReceipt) -> dict[str, Any]:
         receipt = decode_receipt(stored.receipt)
         signer = recover_address(receipt.leaf().hash, Signature(stored.signature))
     except (ReceiptError, InvalidKey) as error:
-        raise CommandError(f"a receipt in the journal is damaged: {error}") from None
+        raise OperationError(f"a receipt in the journal is damaged: {error}") from None
     if signer != receipt.miner:
-        raise CommandError(
+        raise OperationError(
             f"receipt {receipt.index} of assignment {receipt.k} in the journal is not signed by its miner"
         )
     return {

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 from noria.cli.job.store import opened_journal
-from noria.cli.shared.errors import one_line
 from noria.client.job.handle import JobHandle
 from noria.market.requester.journal import JournalError
 from noria.market.requester.unit_listing import WHOLE_JOB, UnitListing
+from noria.primitives.text import one_line
 
 
 class OutputNotes:

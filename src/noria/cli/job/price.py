@@ -13,7 +13,6 @@ import typer
 from noria.bindings.market.views import read_floor_price
 from noria.cli.job.quotes import Offer, read_offers
 from noria.cli.run.program import read_module
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.formatting import FUEL_PER_CORE_SECOND
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import (
@@ -28,6 +27,7 @@ from noria.client.job.setup import Connected
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import BadArgument
 from noria.primitives.types import Address
 from noria.work.ids import program_id
 from noria.work.results.decode import printable

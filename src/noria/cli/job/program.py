@@ -25,7 +25,6 @@ from noria.cli.run.display import (
 from noria.cli.run.folder import UnitFolder
 from noria.cli.run.program import output_fields
 from noria.cli.run.tasks import ProgramTask
-from noria.cli.shared.errors import CommandError, bad_argument, one_line
 from noria.client.errors import UnitFailed
 from noria.client.network_futures import NetworkFuture
 from noria.client.program_executor import ProgramExecutor
@@ -33,6 +32,8 @@ from noria.client.random_streams import TooFewStreams
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.errors import JobError, NoAgreement, NoMachine, UnitRefused
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError, bad_argument
+from noria.primitives.text import one_line
 from noria.work.receipts import Status
 
 IN_FLIGHT_MAX: Final = 64
@@ -69,10 +70,10 @@ def run_inputs(
     ------
     UnitNotOk
         If there is a single unit and its status is not ok.
-    CommandError
+    OperationError
         If a unit could not run, or one of several failed.
     """
-    failed: list[CommandError] = []
+    failed: list[OperationError] = []
     with ProgressDisplay("units", len(tasks)) as display:
         futures = _audited(executor, tasks, display) if executor.choice.audit else _futures(executor, tasks)
         for done, (task, future) in enumerate(futures):
@@ -88,7 +89,7 @@ def run_inputs(
     if failed and len(tasks) == 1:
         raise failed[0]
     if failed:
-        raise CommandError(f"{len(failed)} of {len(tasks)} inputs failed: see above")
+        raise OperationError(f"{len(failed)} of {len(tasks)} inputs failed: see above")
 
 
 def _futures(
@@ -135,7 +136,7 @@ def _write_result(
     folder: UnitFolder,
     *,
     as_json: bool,
-) -> CommandError | None:
+) -> OperationError | None:
     """Write a unit's output, receipt and summary. Return an error if the unit failed."""
     status = Status.OK
     output = b""
@@ -144,7 +145,7 @@ def _write_result(
     except UnitFailed as error:
         status = error.status
     except (NoAgreement, NoMachine, UnitRefused) as error:
-        return CommandError(f"{task.name}: not run: {error}")
+        return OperationError(f"{task.name}: not run: {error}")
     if status is Status.OK and (task.output is not None or not as_json):
         with writer(task.output) as write:
             write(output)
@@ -159,7 +160,7 @@ def _write_result(
     try:
         folder.save(future.files, future.receipt.unit_id, task.files)
     except FileExistsError as error:
-        return CommandError(f"{task.name}: {error}")
+        return OperationError(f"{task.name}: {error}")
     return None if status is Status.OK else UnitNotOk.of(f"{task.name}: the unit", status)
 
 

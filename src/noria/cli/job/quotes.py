@@ -10,13 +10,13 @@ from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
-from noria.cli.shared.errors import one_line
 from noria.client.job.setup import Connected
 from noria.client.providers.network_access import RequesterAccess
 from noria.market.messages import Ask, MalformedWorkMessage, Quote
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.network.transport import Transport
+from noria.primitives.text import one_line
 
 ASKED_MAX: Final = 64
 """Most miners queried for a live quote."""

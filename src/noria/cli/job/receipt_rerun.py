@@ -6,24 +6,24 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from noria.cli.run.display import STATUS_NAMES, WALL_SECONDS, run_unit
-from noria.cli.shared.errors import CommandError
 from noria.client.receipt_files import CheckedFile
 from noria.inference.engine.errors import InferenceProblem
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_PROGRAM
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
 from noria.work.ids import blob_id
 from noria.work.pool.handle import model_seconds
 from noria.work.receipts import Status
 from noria.work.workers import Outcome
 
 
-class CannotRerun(CommandError):
+class CannotRerun(OperationError):
     """The input, the files or the model are missing. This says nothing about the result."""
 
 
-class WrongResult(CommandError):
+class WrongResult(OperationError):
     """The miners have signed a result that the unit does not have."""
 
 

@@ -11,12 +11,12 @@ from noria.cli.job.confidential import rule_option
 from noria.cli.job.files import Files
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
 from noria.cli.run.inputs.reading import DecimalOption, EncodingOption, TextOption, parse_input_format
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import DeveloperOption, MaxPriceOption, NodeOption, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.quantities import parse_audit, parse_fuel
 from noria.market.requester.errors import BudgetSpent
+from noria.primitives.errors import BadArgument, OperationError
 
 BUDGET: Final = "2 NOR"
 EXAMPLES: Final = examples(
@@ -196,7 +196,7 @@ def run(
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
     except BudgetSpent:
         advice = _after_spent_budget(has_output=files.output is not None, for_programs=for_programs)
-        raise CommandError(f"the budget of {budget} is used up: {advice}") from None
+        raise OperationError(f"the budget of {budget} is used up: {advice}") from None
 
 
 def _after_spent_budget(*, has_output: bool, for_programs: bool) -> str:

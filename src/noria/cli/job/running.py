@@ -21,7 +21,7 @@ from noria.cli.run.inputs.parameters import read_parameters
 from noria.cli.run.inputs.reading import InputFormat
 from noria.cli.run.map import MapRunner, map_lines
 from noria.cli.run.tasks import plan_tasks
-from noria.cli.shared.errors import BadArgument, show_warning
+from noria.cli.shared.errors import show_warning
 from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.paid_chain import name_chain
 from noria.client.base_executor import FUEL_LIMIT_LONG
@@ -43,7 +43,7 @@ from noria.market.requester.status import (
     shortfalls,
 )
 from noria.node.logs import configure_logging
-from noria.primitives.errors import InvalidOption
+from noria.primitives.errors import BadArgument, InvalidOption
 from noria.work.capture.scripts import read_script
 
 if TYPE_CHECKING:

@@ -11,7 +11,6 @@ import typer
 from msgspec.structs import replace
 
 from noria.bindings.market.values import JobState
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.output import warn
 from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
@@ -20,6 +19,8 @@ from noria.market.requester.journal import DELETED, JobJournal, JournalError, St
 from noria.market.requester.status import Explanation, JobView, Reason, audit_lines, explain, native_lines
 from noria.market.requester.unit_listing import UnitListing
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import format_iso_time
 from noria.primitives.types import Hash32
 
@@ -76,10 +77,10 @@ def node_of(stored: StoredJob) -> str | None:
 
 
 def wallet_of(stored: StoredJob) -> Wallet:
-    """Open the user's wallet, or raise `CommandError` if another account owns the job."""
+    """Open the user's wallet, or raise `OperationError` if another account owns the job."""
     wallet = open_wallet(create=False)
     if wallet.address != stored.requester:
-        raise CommandError(
+        raise OperationError(
             f"the job belongs to {checksum_address(stored.requester)}, not to wallet {wallet}: set "
             "NORIA_WALLET to the owner's wallet folder"
         )
@@ -98,7 +99,7 @@ def view_of(job: StoredJob) -> JobView | None:
     try:
         return msgspec.json.decode(job.view, type=JobView)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise CommandError(f"the journal's snapshot of job {job.number} cannot be read: {error}") from None
+        raise OperationError(f"the journal's snapshot of job {job.number} cannot be read: {error}") from None
 
 
 def display_state(job: StoredJob) -> str:

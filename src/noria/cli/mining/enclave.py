@@ -8,9 +8,9 @@ from typing import Annotated
 import typer
 
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.node.config import check_pccs
 from noria.node.errors import InvalidConfiguration
+from noria.primitives.errors import BadArgument, bad_argument
 
 
 @dataclass(frozen=True, slots=True)

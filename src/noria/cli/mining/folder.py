@@ -15,13 +15,13 @@ import msgspec
 from platformdirs import user_data_path
 
 from noria.cli.mining.log import RotatingLog
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.client.providers.local_network import miner_folder
 from noria.execution.accounts import Keystore
 from noria.node.devnet.processes import read_pid_file
 from noria.node.storage.bls_keystore import read_keystore, read_password_file, write_keystore
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.text import as_utf8
 
@@ -40,7 +40,7 @@ SCRYPT_N, ROUNDS = 4096, 16_384
 """Low key derivation costs, which are safe because the password has 256 random bits."""
 
 
-class MustStayStopped(CommandError):
+class MustStayStopped(OperationError):
     """A miner has stopped, and a service manager must not restart it."""
 
     exit_code = 3
@@ -86,7 +86,7 @@ class MineFolder:
     ------
     BadArgument
         If the folder is not empty and contains no miner.
-    CommandError
+    OperationError
         If the folder is not writable, or another process is using it.
     """
 
@@ -104,9 +104,9 @@ class MineFolder:
                 self.path.mkdir(mode=0o700, parents=True)
             self._lock = (self.path / LOCK).open("a+")
         except OSError as error:
-            raise CommandError(f"--dir {path} cannot be used: {error.strerror}") from None
+            raise OperationError(f"--dir {path} cannot be used: {error.strerror}") from None
         if holder := lock_as_owner(self._lock):
-            raise CommandError(
+            raise OperationError(
                 f"{path} is in use by process {holder}: stop it, or choose another folder with --dir"
             )
 
@@ -151,7 +151,7 @@ class MineFolder:
         try:
             return RotatingLog(self.path / LOG)
         except OSError as error:
-            raise CommandError(f"{self.path / LOG} cannot be written: {error.strerror}") from None
+            raise OperationError(f"{self.path / LOG} cannot be written: {error.strerror}") from None
 
     def settings(self) -> SavedNetwork:
         """Return the saved network settings, or empty settings if there are none."""
@@ -170,7 +170,7 @@ def saved_settings(folder: Path) -> SavedNetwork:
     except FileNotFoundError:
         return SavedNetwork()
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise CommandError(
+        raise OperationError(
             f"{folder / SETTINGS} cannot be read: {error}; delete it and pass --network or --bootstrap"
         ) from None
 
@@ -253,7 +253,9 @@ def read_account(folder: Path) -> PrivateKey:
 def _identity(folder: Path) -> MinerIdentity:
     if not (folder / PASSWORD).exists():
         if (folder / ACCOUNT).exists() or (folder / KEY).exists():
-            raise CommandError(f"{folder / PASSWORD} is missing, so the keys cannot be decrypted: restore it")
+            raise OperationError(
+                f"{folder / PASSWORD} is missing, so the keys cannot be decrypted: restore it"
+            )
         write_private(folder / PASSWORD, (secrets.token_urlsafe(32) + "\n").encode())
     password = read_password_file(folder / PASSWORD)
     store = Keystore(folder / ACCOUNT, scrypt_n=SCRYPT_N)
@@ -276,4 +278,4 @@ def write_private(path: Path, data: bytes) -> None:
     try:
         write_atomically(path, data, sync="file", mode=PRIVATE)
     except OSError as error:
-        raise CommandError(f"{path} cannot be written: {error.strerror}") from None
+        raise OperationError(f"{path} cannot be written: {error.strerror}") from None

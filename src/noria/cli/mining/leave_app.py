@@ -9,9 +9,9 @@ import typer
 
 from noria.bindings.sending import send_transaction
 from noria.cli.mining.account import ConfigOption, DirOption, miner_account
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.execution.system_contracts import HOSTING
+from noria.primitives.errors import OperationError
 
 
 def leave_app(
@@ -33,7 +33,7 @@ def leave_app(
     async def leave() -> None:
         async with connected(node, pays=True) as access:
             if app not in await views.read_hosted(access, account.address):
-                raise CommandError(f"this miner does not host {name!r:.50}: see `noria miner status`")
+                raise OperationError(f"this miner does not host {name!r:.50}: see `noria miner status`")
             await send_transaction(access, account, HOSTING, calls.leave_call(app))
 
     asyncio.run(leave())

@@ -14,7 +14,6 @@ from noria.bindings.sending import TransactionSender, send_transaction
 from noria.cli.mining.enclave import notify_if_simulated
 from noria.cli.mining.folder import ACCOUNT, PASSWORD
 from noria.cli.mining.registration import Bond, read_bond, send_to_registry, unbond_call, withdraw_call
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.node_access import connected
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
@@ -22,6 +21,7 @@ from noria.oracle.hub import calls, views
 from noria.oracle.panel.seat import term_begins
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
@@ -41,7 +41,7 @@ async def leave_registry(node: str | None, account: PrivateKey) -> dict[str, Any
                 text = f"the enclave of {shown} is retired, until its node starts with --enclave again"
                 return {"address": shown, "retired": True, "text": text}
         if bond is None:
-            raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
+            raise OperationError(f"{shown} is not registered as a miner: it has no bond to withdraw")
         if bond.wei:
             await send_to_registry(access, account, unbond_call(bond.wei))
             bond = await read_bond(access, account.address)
@@ -59,7 +59,7 @@ async def pay_out(access: RpcAccess, account: PrivateKey) -> str:
     bond = await read_bond(access, account.address)
     shown = checksum_address(account.address)
     if bond is None:
-        raise CommandError(f"{shown} is not registered as a miner: it has no bond to withdraw")
+        raise OperationError(f"{shown} is not registered as a miner: it has no bond to withdraw")
     await send_to_registry(access, account, withdraw_call(account.address))
     return f"{format_amount(bond.unbonding)} paid out to {shown}"
 

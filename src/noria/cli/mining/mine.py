@@ -17,7 +17,6 @@ from noria.cli.mining.network import NetworkTarget, chain_files, find_target
 from noria.cli.mining.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.report import EventReporter
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, amount_option
 from noria.cli.shared.node_options import (
@@ -34,6 +33,7 @@ from noria.enclave.image_tools import EnclaveUnavailable
 from noria.enclave.machine import plan_launch
 from noria.node.devnet.layout import has_network
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 
 EXAMPLES: Final = examples(
     "noria mine",
@@ -200,7 +200,7 @@ def _check_machine(cores: int, *, is_local: bool) -> None:
         plan_launch(cores)
     except EnclaveUnavailable as error:
         simulate = "; to simulate one, create the network with `noria network up --enclaves`"
-        raise CommandError(f"{error}{simulate if is_local else ''}") from None
+        raise OperationError(f"{error}{simulate if is_local else ''}") from None
 
 
 def _print_banner(

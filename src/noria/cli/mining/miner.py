@@ -34,7 +34,6 @@ from noria.cli.mining.options import CAPACITY_MAX
 from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
 from noria.cli.mining.resume import resume
 from noria.cli.shared.endpoint import Endpoint, RpcRefused
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import private_key_of
@@ -52,6 +51,7 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore
 from noria.execution.contract import Consensus
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -154,7 +154,7 @@ def update(
     account = address_option(sender, "--from")
     terms = _ask(rpc, read_miner_terms, account)
     if terms is None:
-        raise CommandError(f"{sender} is not registered as a miner: run `noria miner register`")
+        raise OperationError(f"{sender} is not registered as a miner: run `noria miner register`")
     data = update_call(
         terms.peer if peer_id is None else peer_id,
         terms.capacity if capacity is None else capacity,
@@ -188,7 +188,7 @@ def unbond(
     account = address_option(sender, "--from")
     found = _status(node, account)
     if found is None:
-        raise CommandError(f"{sender} is not registered as a miner: it has no bond to withdraw")
+        raise OperationError(f"{sender} is not registered as a miner: it has no bond to withdraw")
     wei = int(found["bondWei"]) if amount is None else amount_option(amount, "--amount")
     _send(rpc, account, unbond_call(wei), 0, keystore, password_file)
     print(json.dumps(_status(node, account), indent=2), flush=True)
@@ -212,7 +212,7 @@ def withdraw(
     except ChainAccessError as error:
         if "still bound" not in str(error):
             raise
-        raise CommandError(f"the bond is still bound: {_ask(rpc, why_bound, account)}") from None
+        raise OperationError(f"the bond is still bound: {_ask(rpc, why_bound, account)}") from None
 
 
 @app.command("wake", epilog=examples("noria miner wake --from 0x…"))
@@ -261,7 +261,7 @@ def status(
     if registered := _ask(rpc, _registered_enclave, account):
         found = (found or {"address": f"0x{account.hex()}", "bondWei": "0"}) | {"enclave": registered}
     if found is None:
-        raise CommandError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
+        raise OperationError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
     if own is not None and bytes.fromhex(own["address"][2:]) == account:
         found["node"] = own | {
             name: at[name] for name in ("enclave", "jury", "hosting", "paused") if at.get(name)
@@ -284,7 +284,7 @@ def earnings(
     node = Endpoint(url)
     found = node.call("noria_earnings", jobs)
     if found is None:
-        raise CommandError(f"the node at {url} runs no jobs: start it with --miner-account-keystore")
+        raise OperationError(f"the node at {url} runs no jobs: start it with --miner-account-keystore")
     _notify(node)
     if json_output:
         print(json.dumps(found, indent=2))
@@ -417,7 +417,7 @@ def _send(
 def _unlock(account: Address, keystore: Path | None, password_file: Path | None) -> PrivateKey:
     secret = private_key_of(account, None, keystore, password_file) or _folder_secret(account)
     if secret is None:
-        raise CommandError(
+        raise OperationError(
             f"0x{account.hex()} is not in the keystore: run `noria account import`, or pass --keystore FOLDER"
         )
     return PrivateKey(secret)
@@ -434,5 +434,5 @@ def _folder_secret(account: Address) -> bytes | None:
 def _hash(value: object) -> Hash32:
     found = parse_data(str(value))
     if len(found) != 32:
-        raise CommandError(f"the node's genesis root {value!r:.80} is not a 32-byte hash")
+        raise OperationError(f"the node's genesis root {value!r:.80} is not a 32-byte hash")
     return Hash32(found)

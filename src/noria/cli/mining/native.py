@@ -12,11 +12,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
 from noria.node.config import JOB_STORAGE_MB_MAX
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, bad_argument
 
 WARNING: Final = (
     "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from noria.cli.mining.folder import MineFolder
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.client.providers import saved_network
 from noria.client.providers.light.folder import read_peers
 from noria.client.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.sponsorship import Sponsor
 from noria.node.devnet.layout import has_network, load_network
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 
 
@@ -83,7 +83,7 @@ def find_target(
     ------
     BadArgument
         If the options conflict, or select a different chain from the folder's.
-    CommandError
+    OperationError
         If no network is found.
     """
     if network is not None and (spec is not None or bootstrap):
@@ -104,7 +104,7 @@ def find_target(
         return NetworkTarget(None, known, tuple(bootstrap or folder.settings().bootstrap), None)
     if bootstrap:
         raise BadArgument("--spec is missing: a new miner needs the chain specification")
-    raise CommandError(
+    raise OperationError(
         "no local network found: start one with `noria network up`, or join a remote one with --spec "
         "FILE and --bootstrap ADDRESS"
     )

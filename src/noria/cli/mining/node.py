@@ -20,7 +20,6 @@ from noria.cli.mining.onboarding import MiningRun
 from noria.cli.mining.options import MiningOptions
 from noria.cli.mining.oracle import with_environment
 from noria.cli.mining.report import EventReporter
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.version import client_version
 from noria.client.providers.local_network import miner_pointer_file
 from noria.client.providers.saved_network import SavedNetworkError
@@ -32,7 +31,7 @@ from noria.node.logs import configure_logging
 from noria.node.view import NodeView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.background import BackgroundTasks
-from noria.primitives.errors import NodeError
+from noria.primitives.errors import BadArgument, NodeError, OperationError
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig
 from noria.rpc.methods import registry_for
@@ -84,7 +83,7 @@ class MinerNode:
         try:
             miner_pointer_file().parent.mkdir(parents=True, exist_ok=True)
             write_private(miner_pointer_file(), f"{self.home.path}\n".encode())
-        except (OSError, CommandError) as error:
+        except (OSError, OperationError) as error:
             self.reporter.warn(f"{error}; other commands need --node {url}")
         public = full.discovery.bootstrap_addresses()
         self.reporter.report(
@@ -153,7 +152,7 @@ class MinerNode:
                 if not config.rpc_host.startswith(("127.", "localhost", "::1")):
                     full.announce_rpc(server.port)
                 self._mining = MiningRun(full, self.identity, self.options, self.target, self.reporter)
-                tasks = BackgroundTasks("mine", expected=(CommandError, NodeError))
+                tasks = BackgroundTasks("mine", expected=(OperationError, NodeError))
                 try:
                     self.started(full, server)
                     mining = tasks.spawn(self._mining.run(self.summary_seconds))

@@ -28,7 +28,6 @@ from noria.cli.mining.report import (
     enclave_line,
     report_reachability,
 )
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import count_of, per_core_hour, short_amount
 from noria.client.wallet import GroupDeclines, NoFaucet, faucet
 from noria.execution.contract import MinerRegistry
@@ -41,6 +40,7 @@ from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSE
 from noria.node.full import FullNode
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import NOR, Address, Wei
 
 GAS_RESERVE: Final = Wei(2 * NOR)
@@ -97,7 +97,7 @@ class MiningRun:
     async def run(self, summary_seconds: float) -> None:
         """Sync and register, then report mining events until cancelled."""
         if self._full.market is None:
-            raise CommandError(
+            raise OperationError(
                 f"the chain {self._target.chain.name} has no market: choose a network that accepts jobs"
             )
         await self.catch_up()
@@ -144,7 +144,7 @@ class MiningRun:
         where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
         registered = await self._access.contact(self._account.address) is not None
         if not registered and waited_seconds >= PEERS_SECONDS:
-            raise CommandError(
+            raise OperationError(
                 f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
                 "runs there, listens beyond 127.0.0.1 and has its port open"
             )
@@ -308,7 +308,7 @@ class MiningRun:
         while (entry := enclave.registration.entry) is None:
             if time.monotonic() > end:
                 reason = enclave.problem or "the chain makes no blocks"
-                raise CommandError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
+                raise OperationError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
             await asyncio.sleep(POLL_SECONDS)
             self._report_enclave()
         price = entry.ask_price
@@ -481,7 +481,7 @@ class MiningRun:
         except GroupDeclines as error:
             # A machine that joins a group runs in the background, where nobody would see it wait.
             if (fund or sponsors) and await self._access.contact(address) is None:
-                raise CommandError(str(error)) from None
+                raise OperationError(str(error)) from None
             self._reporter.warn(str(error))
             return False
         except NoFaucet:
@@ -497,7 +497,7 @@ async def read_terms(access: ChainAccess, address: Address) -> MinerTerms:
     """Read the terms of a miner that must be registered."""
     terms = await read_miner_terms(access, address)
     if terms is None:
-        raise CommandError(f"{checksum_address(address)} is no longer registered: run `noria mine` again")
+        raise OperationError(f"{checksum_address(address)} is no longer registered: run `noria mine` again")
     return terms
 
 

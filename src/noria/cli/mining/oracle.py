@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.node.errors import InvalidConfiguration
 from noria.node.services.oracle_settings import fetch_settings
+from noria.primitives.errors import BadArgument, bad_argument
 
 _option: Final = partial(typer.Option, rich_help_panel="Oracle")
 

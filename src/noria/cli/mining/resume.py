@@ -15,7 +15,6 @@ from noria.cli.mining.account import ConfigOption, DirOption, miner_account
 from noria.cli.mining.folder import NODE, chosen_folder
 from noria.cli.mining.options import usable_cores
 from noria.cli.mining.registration import with_reserve
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.node_options import load_settings
 from noria.execution.contract import MinerRegistry
@@ -24,6 +23,7 @@ from noria.market.miner.capacity import default_capacity, read_declaration
 from noria.market.miner.pause import PAUSE_FILE
 from noria.market.registry_changes import send_change
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 
 
@@ -64,7 +64,7 @@ def resume(
     except FileNotFoundError:
         print("this miner was not paused")
     except OSError as error:
-        raise CommandError(f"{file} cannot be removed: {error.strerror}; delete it to resume") from None
+        raise OperationError(f"{file} cannot be removed: {error.strerror}; delete it to resume") from None
     else:
         print("this miner is no longer paused")
 
@@ -86,9 +86,9 @@ async def restore_bond(
             await send_change(access, account, call, epoch_seconds=epoch_seconds, say=print)
             print(f"offering {capacity:,} fuel per epoch, from the next epoch on")
     except InsufficientFunds as error:
-        raise CommandError(f"the bond cannot be restored: {error}, or pass --no-top-up") from None
+        raise OperationError(f"the bond cannot be restored: {error}, or pass --no-top-up") from None
     except CallReverted as error:
         # A running node that is not paused declares the capacity as soon as the bond covers it.
         now = await read_miner_terms(access, account.address)
         if now is None or not now.capacity or now.bond < wanted:
-            raise CommandError(f"{error}: run this again in the next epoch") from None
+            raise OperationError(f"{error}: run this again in the next epoch") from None

@@ -15,7 +15,6 @@ from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, mine
 from noria.cli.mining.folder import chosen_folder, running_url
 from noria.cli.mining.leaving import leave_oracle
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, connected
@@ -23,7 +22,9 @@ from noria.cli.shared.output import warn
 from noria.execution.system_contracts import REPORTER_REGISTRY
 from noria.oracle.hub.views import read_seat
 from noria.oracle.panel.signer import enlistment
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.text import one_line
 
 app = typer.Typer(help="Manage a miner's seat in the oracle.", no_args_is_help=True)
 
@@ -34,7 +35,7 @@ def status(folder: DirOption = None, rpc: OwnRpcOption = None, json_output: Json
     url = rpc or running_url(chosen_folder(folder))
     found = Endpoint(url).call("noria_oracle")
     if found is None:
-        raise CommandError(f"the node at {url} is not a reporter: start it with --oracle")
+        raise OperationError(f"the node at {url} is not a reporter: start it with --oracle")
     if json_output:
         print(json.dumps(found, indent=2))
         return

@@ -10,7 +10,6 @@ from typing import Annotated
 import typer
 
 from noria.cli.model import serve
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
 from noria.inference.models.builtin import BUILT_IN, install_built_in
@@ -19,6 +18,7 @@ from noria.inference.models.errors import InvalidModelName, UnknownModel
 from noria.inference.models.importer import install_source, measure_perplexity, read_source
 from noria.inference.models.names import parse_id, parse_name
 from noria.inference.models.store import InstalledModel, ModelStore, is_intact
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.work.ids import ProgramId
 from noria.work.runtimes import Progress, stderr_progress
 

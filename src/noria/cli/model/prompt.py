@@ -9,9 +9,9 @@ from typing import Final
 
 from noria.cli.run.display import STDIO, UnitLimits, run_unit, summary, writer
 from noria.cli.run.program import require_ok, unit_report
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.local_prompt import LocalPrompt, Sampling
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.work.receipts import Status
 from noria.work.results.decode import printable
 from noria.work.workers import Outcome, UnitFuture, WorkerPool

@@ -9,7 +9,6 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import MaxPriceOption, NodeOption, address_option, amount_option
 from noria.cli.shared.server_options import CorsOption
@@ -21,6 +20,7 @@ from noria.inference.gateway.settings import (
     GatewaySettings,
     is_loopback,
 )
+from noria.primitives.errors import BadArgument
 
 EXAMPLES: Final = examples(
     'noria model serve smollm2 --budget "1 NOR"',

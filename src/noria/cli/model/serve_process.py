@@ -14,7 +14,6 @@ import uvloop
 
 from noria.cli.job.closing import close_orphaned
 from noria.cli.job.store import opened_journal
-from noria.cli.shared.errors import DEBUG_VARIABLE, one_line
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.node_access import requester_access
 from noria.client.job.setup import Connected
@@ -31,6 +30,8 @@ from noria.inference.streaming.job import StreamingJob
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.node.logs import configure_logging
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.error_text import DEBUG_VARIABLE
+from noria.primitives.text import one_line
 from noria.primitives.types import Address, Hash32, Wei
 from noria.rpc.config import RpcConfig
 from noria.rpc.http.server import HttpServer, check_address

@@ -19,12 +19,13 @@ from noria.cli.native.record import Ending, RunRecord
 from noria.cli.run.display import REFRESH_SECONDS, ProgressDisplay, UnitNotOk, show_log, writer
 from noria.cli.run.folder import UnitFolder
 from noria.cli.run.program import output_fields
-from noria.cli.shared.errors import CommandError, one_line
 from noria.cli.shared.output import note
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.market.requester.errors import NoAgreement
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.future import NativeFuture
+from noria.primitives.errors import OperationError
+from noria.primitives.text import one_line
 from noria.work.functions import MalformedResult
 
 IN_FLIGHT_MAX: Final = 4096
@@ -94,7 +95,7 @@ class CommandMap:
             if (line := self._unprinted.popleft()) in self._open:
                 continue
             if (ending := self._record.read(line)) is None:
-                raise CommandError("the output folder was deleted during the run: repeat the command")
+                raise OperationError("the output folder was deleted during the run: repeat the command")
             if self._as_json:
                 result = output_fields(ending.stdout) if ending.error is None else {"error": ending.error}
                 fields = {"log": ending.log, "files": ending.files, "cost_wei": ending.cost_wei}
@@ -114,15 +115,15 @@ class CommandMap:
         self.print_ready(skips_open=not is_resumable)
 
     def check(self) -> None:
-        """Raise the error that has stopped the run, or `CommandError` if a line has failed."""
+        """Raise the error that has stopped the run, or `OperationError` if a line has failed."""
         if isinstance(self._obstacle, MalformedResult):
-            raise CommandError(str(self._obstacle))
+            raise OperationError(str(self._obstacle))
         if self._obstacle is not None:
             raise self._obstacle
         if self._failure is not None:
             if self._total == 1 and isinstance(self._failure, UnitFailed):
                 raise UnitNotOk(self._failure.status, "the only call failed: see above")
-            raise CommandError(f"{self._failed:,} of {self._total:,} lines failed: see above")
+            raise OperationError(f"{self._failed:,} of {self._total:,} lines failed: see above")
 
     def __str__(self) -> str:
         parts = [f"{self._done:,} {'line' if self._done == 1 else 'lines'} done", f"{self._failed:,} failed"]

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.job.files import Files
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 NATIVE_BUDGET: Final = "10000 NOR"
 _PANEL: Final = "Native tier"

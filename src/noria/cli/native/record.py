@@ -17,9 +17,10 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.cli.native.lines import Line
-from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 
 T = TypeVar("T")
 
@@ -69,7 +70,7 @@ def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> 
 
     Raises
     ------
-    CommandError
+    OperationError
         If another run uses the folder, or it has results of another command or of other files.
     """
     folder = output_dir / NAME
@@ -79,7 +80,7 @@ def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> 
         sync_folder(output_dir)
         lock = (folder / "lock").open("a+")
     if holder := lock_as_owner(lock):
-        raise CommandError(
+        raise OperationError(
             f"process {holder} is running a command in {output_dir}: wait, or choose another --output-dir"
         )
     with lock:
@@ -115,7 +116,7 @@ def _read(path: Path, kind: type[T]) -> T | None:
     except FileNotFoundError:
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise CommandError(f"{path} is damaged: delete it, and pay again for what it recorded") from None
+        raise OperationError(f"{path} is damaged: delete it, and pay again for what it recorded") from None
 
 
 def _write(path: Path, value: Ending | _Run) -> None:

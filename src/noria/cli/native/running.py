@@ -19,7 +19,7 @@ from noria.cli.native.map import CommandMap
 from noria.cli.native.options import CallOptions
 from noria.cli.native.record import opened_record
 from noria.cli.run.folder import UnitFolder, file_errors
-from noria.cli.shared.errors import CommandError, show_warning
+from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
 from noria.client.job.handle import JobHandle
 from noria.client.job.settings import JobOptions
@@ -27,6 +27,7 @@ from noria.market.requester.errors import BudgetSpent
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.executor import NativeExecutor
 from noria.node.logs import configure_logging
+from noria.primitives.errors import OperationError
 
 NO_INPUT: Final = (
     "the command does not get this standard input: save it in a file, and name that with --files or --map"
@@ -85,7 +86,7 @@ def run_command(
             raise
         except BudgetSpent as error:
             advice = "the same command resumes" if output_dir else "only runs with --output-dir resume"
-            raise CommandError(f"{error} (set --budget; {advice})") from None
+            raise OperationError(f"{error} (set --budget; {advice})") from None
         finally:
             calls.finish(is_resumable=output_dir is not None)
             if not has_input and _has_unread_input():

@@ -27,7 +27,6 @@ from noria.cli.network.local_nodes import Until, await_milestone, node_status, p
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs, with_programs
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.network.upgrade.local import report_forks
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
@@ -42,6 +41,7 @@ from noria.node.devnet.settings import change_settings
 from noria.node.programs.science import install_science
 from noria.node.storage.data_dir import save_spec
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.runtimes import install_or_warn
 
 app = typer.Typer(help="Run a network on this machine, or on the machines of a group.", no_args_is_help=True)
@@ -255,10 +255,12 @@ def down(
         operating.down(folder, member, remove=remove, is_named=given is not None, is_sure=yes)
         return
     if (used := _used_group(given)) is not None:
-        raise CommandError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
+        raise OperationError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
     folder = local_folder(given)
     if not has_network(folder):
-        raise CommandError(f"{folder.absolute()} holds no network, so there is nothing to stop: check --dir")
+        raise OperationError(
+            f"{folder.absolute()} holds no network, so there is nothing to stop: check --dir"
+        )
     if remove and given is None and folder != DEFAULT_FOLDER:
         raise BadArgument(f"your last network is in another folder: to delete it, add --dir {folder}")
     network = _load(folder)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.formatting import count_of
+from noria.primitives.errors import OperationError
 
 SOON_DAYS: Final = 60
 """The line says when the disk will be full only if that is sooner."""
@@ -16,7 +16,7 @@ def disk_use(url: str) -> dict[str, Any] | None:
     """Return the disk use of the node on this machine, or None if it does not tell."""
     try:
         machine = Endpoint(url).call("noria_machine")
-    except CommandError:
+    except OperationError:
         return None
     return {
         "used_bytes": machine["storeBytes"],

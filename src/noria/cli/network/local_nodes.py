@@ -11,10 +11,11 @@ from noria.cli.mining.jury import court_lines
 from noria.cli.mining.report import enclave_line
 from noria.cli.network.group.output import note
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 from noria.node.devnet.processes import running
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 
 POLL_SECONDS: Final = 1.0
 
@@ -38,7 +39,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
     else:
         try:
             found = Endpoint(node.rpc_url).call("noria_status")
-        except CommandError as error:
+        except OperationError as error:
             problem = f"RPC not ready: {error}"
     return {
         "name": node.name,
@@ -106,7 +107,7 @@ def await_milestone(network: Network, until: Until, wait_seconds: float) -> None
             return
         ended = [row["name"] for row in rows if not row["running"]]
         if ended:
-            raise CommandError(
+            raise OperationError(
                 f"{', '.join(ended)} exited: see `noria network logs {ended[0]} --dir {network.folder}`"
             )
         if waiting != last_reported:
@@ -114,7 +115,7 @@ def await_milestone(network: Network, until: Until, wait_seconds: float) -> None
             last_reported = waiting
         if time.monotonic() >= end:
             reason = next((f"{row['name']}: {row['problem']}" for row in rows if row["problem"]), waiting)
-            raise CommandError(f"not ready after {wait_seconds:g} s: {reason}; the nodes are still running")
+            raise OperationError(f"not ready after {wait_seconds:g} s: {reason}; the nodes are still running")
         time.sleep(POLL_SECONDS)
 
 

@@ -18,7 +18,6 @@ from noria.cli.mining.account import miner_account
 from noria.cli.network.folder import AnyDirOption, find_folder, local_folder
 from noria.cli.network.group.folder import command_for, running_pid
 from noria.cli.network.group.output import note, say
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import confirm, warn
@@ -29,6 +28,7 @@ from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.group.issued import IssuedInvitations
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.amounts import short_amount
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 
@@ -107,9 +107,9 @@ class _Machine:
     network: Network | None = None
 
     async def founder_key(self, access: ChainAccess, preferred: Address | None = None) -> PrivateKey:
-        """Return the key of an active founder, or raise `CommandError`."""
+        """Return the key of an active founder, or raise `OperationError`."""
         if (founders := await members.read_founders(access)) is None:
-            raise CommandError(_LACKS_FORK.format(NATIVE))
+            raise OperationError(_LACKS_FORK.format(NATIVE))
         if self.network is None:
             key = miner_account(self.folder, None)
         else:
@@ -119,8 +119,10 @@ class _Machine:
         if key.address in founders:
             return key
         if key.address in (await members.read_retired(access) or ()):
-            raise CommandError("this founder has retired, so it has no vote: run this on another founder")
-        raise CommandError("this machine joined after the start, so it is no founder: run this on a founder")
+            raise OperationError("this founder has retired, so it has no vote: run this on another founder")
+        raise OperationError(
+            "this machine joined after the start, so it is no founder: run this on a founder"
+        )
 
     def known_accounts(self) -> list[Address]:
         """Return the user's wallet, and the accounts that have used this machine's invitations."""
@@ -135,10 +137,10 @@ def _find_machine(given: Path | None) -> _Machine:
     folder, member = find_folder(given)
     if member is None:
         if not has_network(folder := local_folder(given)):
-            raise CommandError(f"{folder} holds no network: run this on a founder's machine, or pass --dir")
+            raise OperationError(f"{folder} holds no network: run this on a founder's machine, or pass --dir")
         return _local_machine(load_network(folder.absolute()))
     if running_pid(folder) is None:
-        raise CommandError(f"this machine's node has stopped: start it with {command_for('up', folder)}")
+        raise OperationError(f"this machine's node has stopped: start it with {command_for('up', folder)}")
     return _Machine(folder, member.url)
 
 
@@ -167,9 +169,11 @@ async def _send_votes(access: ChainAccess, key: PrivateKey, accounts: list[Addre
     for account in accounts:
         shown = checksum_address(account)
         if yes and account in retired:
-            raise CommandError(f"{shown} is a retired founder, and never a member again: admit a new account")
+            raise OperationError(
+                f"{shown} is a retired founder, and never a member again: admit a new account"
+            )
         if not yes and account in founders:
-            raise CommandError(
+            raise OperationError(
                 f"{shown} is a founder, and stays a member: vote it out with `noria network "
                 "retire`, or shut it out with --native-for"
             )
@@ -177,27 +181,27 @@ async def _send_votes(access: ChainAccess, key: PrivateKey, accounts: list[Addre
     await asyncio.gather(*(members.vouch(sender, account, yes) for account in accounts))
     for account in accounts if yes else ():
         if account not in founders and (objectors := await members.read_objectors(access, account)):
-            raise CommandError(
+            raise OperationError(
                 f"{checksum_address(account)} stays expelled: also run this command on the founders "
                 + ", ".join(map(checksum_address, objectors))
             )
 
 
 async def _can_retire(access: ChainAccess, target: Address) -> bool:
-    """Return False if the target has retired already, and raise `CommandError` if it never can."""
+    """Return False if the target has retired already, and raise `OperationError` if it never can."""
     if (retired := await members.read_retired(access)) is None:
-        raise CommandError(_LACKS_FORK.format(REPAIRS))
+        raise OperationError(_LACKS_FORK.format(REPAIRS))
     if target in retired:
         return False
     founders = await members.read_founders(access) or []
     shown = checksum_address(target)
     if target not in founders:
-        raise CommandError(
+        raise OperationError(
             f"{shown} is no founder: end its membership with `noria network expel`, or name "
             f"one of {', '.join(map(checksum_address, founders))}"
         )
     if len(founders) == 1:
-        raise CommandError(
+        raise OperationError(
             f"{shown} is the last founder, and cannot retire: if its key was copied, start a new group"
         )
     return True

@@ -13,7 +13,6 @@ import typer
 from noria.cli.network.folder import DEFAULT_FOLDER
 from noria.cli.network.upgrade.commands import chain_app
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import RpcVariableOption, rpc_url
 from noria.light.checkpoints import format_checkpoint, parse_checkpoint
@@ -21,6 +20,7 @@ from noria.light.errors import LightError
 from noria.node.config import KEEP_DAYS_MAX, KEEP_DAYS_MIN
 from noria.node.devnet.layout import has_network, load_network
 from noria.node.logs import configure_logging
+from noria.primitives.errors import BadArgument, OperationError
 
 if TYPE_CHECKING:
     from noria.node.storage.verify import Verified
@@ -125,7 +125,9 @@ def checkpoint(rpc: RpcVariableOption = None) -> None:
         final = node.call("noria_finality")["finalised"]
         found = parse_checkpoint(f"{final['epoch']}:{final['root']}")
     except (KeyError, TypeError, LightError):
-        raise CommandError(f"{node.url} reports no final checkpoint: pass a full node with --node") from None
+        raise OperationError(
+            f"{node.url} reports no final checkpoint: pass a full node with --node"
+        ) from None
     print(format_checkpoint(found))
 
 

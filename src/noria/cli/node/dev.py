@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 import uvloop
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.server_options import AllowedHostOption, HostOption, LogLevelOption
 from noria.execution.accounts import DEV_MNEMONIC
@@ -20,6 +19,7 @@ from noria.execution.spec.chain_spec import MAX_GAS_LIMIT
 from noria.node.dev.node import DevConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.logs import configure_logging
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.types import NOR
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ import asyncio
 import gzip
 from pathlib import Path
 
-from noria.cli.shared.errors import CommandError
 from noria.execution.dev.chain import DevChain
 from noria.execution.dev.dumps import DUMP_BYTES_MAX, InvalidDump, dump_state, has_transactions, load_state
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.errors import OperationError
 
 
 async def load_file(chain: DevChain, path: Path, *, is_replaced: bool) -> None:
@@ -21,9 +21,9 @@ async def load_file(chain: DevChain, path: Path, *, is_replaced: bool) -> None:
             raise InvalidDump(f"it has more than {DUMP_BYTES_MAX} bytes")
         await load_state(chain, data)
     except InvalidDump as error:
-        raise CommandError(f"{path}: {error}") from None
+        raise OperationError(f"{path}: {error}") from None
     if is_replaced and has_transactions(data):
-        raise CommandError(
+        raise OperationError(
             f"{path} has transactions, which the dump on exit would lose: "
             "use --load-state, and --dump-state with another file"
         )

@@ -10,8 +10,9 @@ from typing import Annotated
 import typer
 
 from noria.cli.node.statetest import find_files, run_files
-from noria.cli.shared.errors import EXIT_FAILURE, CommandError
+from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
+from noria.primitives.errors import OperationError
 
 app = typer.Typer(help="Run the EVM without a chain.", no_args_is_help=True)
 
@@ -46,7 +47,7 @@ def statetest(
     """
     files = find_files(paths)
     if not files:
-        raise CommandError(f"no .json file in {', '.join(map(str, paths))}")
+        raise OperationError(f"no .json file in {', '.join(map(str, paths))}")
     began = time.monotonic()
     cases = failures = 0
     progress = sys.stderr.isatty()
@@ -64,7 +65,7 @@ def statetest(
     print(f"{cases} cases in {len(files)} files: {failures} failed, {seconds:.1f} s", file=sys.stderr)
     if cases == 0:
         # A run that checked nothing must not look like a success.
-        raise CommandError(
+        raise OperationError(
             f"no test cases for fork {', '.join(fork or [])}" if fork else "the files contain no test cases"
         )
     if failures:

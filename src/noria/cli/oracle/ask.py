@@ -10,7 +10,6 @@ from noria.cli.oracle.loading import ComputationOptions, InputOption, load_sourc
 from noria.cli.oracle.session import run_as, run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
@@ -21,6 +20,7 @@ from noria.oracle.client.requests import await_answer, request_number, send_requ
 from noria.oracle.client.trust import require_panel
 from noria.oracle.descriptions import published_document
 from noria.oracle.sources.document import SourceDocument
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
@@ -63,7 +63,7 @@ def ask(
         answer = await await_answer(account, sent, wait)
         shown = show_answer(source, answer)
         if answer.error:
-            raise CommandError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
+            raise OperationError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
         note(f"check the answer with `noria oracle verify {answer.id}`")
         if source.returns == "text":
             text = answer.answer.decode(errors="replace")
@@ -83,5 +83,5 @@ def _find_source(reference: str, fields: ComputationOptions, node: str | None) -
     with bad_argument(ValueError, prefix="not a source's name, as `noria oracle publish` prints it: "):
         name = Hash32(parse_data(reference.strip(), size=HASH_BYTES))
     if (source := run_on_node(node, lambda access: published_document(access, name))) is None:
-        raise CommandError(f"this chain has no valid source named {reference}: give the source's file")
+        raise OperationError(f"this chain has no valid source named {reference}: give the source's file")
     return source

@@ -23,7 +23,6 @@ from noria.cli.oracle.feed_options import (
 from noria.cli.oracle.session import run_as
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption, parse_arg_options
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
@@ -41,6 +40,7 @@ from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import LATE_SECONDS, FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import ZERO_HASH, Address
 
 app = typer.Typer()
@@ -109,7 +109,7 @@ def feed(
     async def open_feed(account: OracleAccount) -> None:
         members = await require_panel(account.access) if panel else None
         if members is not None and members.is_stand_in:
-            raise CommandError(
+            raise OperationError(
                 "`noria dev --oracle` answers requests, but serves no feeds: sign the feed yourself with "
                 "--signer me, or use `noria network up --oracle`"
             )

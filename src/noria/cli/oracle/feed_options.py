@@ -8,13 +8,13 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.quantities import parse_basis_points, parse_seconds
 from noria.oracle.client.names import is_address
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.file import read_source
 from noria.oracle.terms import FeedTerms, InvalidTerms
+from noria.primitives.errors import BadArgument, bad_argument
 
 TITLE_CHARACTERS_MAX: Final = 200
 DECIMALS: Final = 8

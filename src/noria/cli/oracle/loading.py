@@ -11,7 +11,6 @@ from typing import Annotated
 import typer
 
 from noria.cli.oracle.source_options import named_values, parse_arg_options
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.names import parse_id
 from noria.inference.models.store import ModelStore
@@ -20,6 +19,7 @@ from noria.oracle.computations.typed_values import encode_typed
 from noria.oracle.sources.document import InvalidArguments, SourceDocument
 from noria.oracle.sources.file import read_source
 from noria.oracle.terms import ARGS_BYTES_MAX
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.hexes import parse_data
 from noria.work.runtimes import stderr_progress
 

@@ -13,7 +13,6 @@ from noria.childchain.client.payments import reach_operator
 from noria.childchain.genesis import child_chain_id
 from noria.cli.oracle.session import run_on_node
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption, ParentOption
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, address_option, amount_option
@@ -26,6 +25,7 @@ from noria.oracle.client.mirrors import MirrorStatus
 from noria.oracle.client.names import find_feed
 from noria.oracle.mirror import verify_mirror
 from noria.oracle.sources.values import show_number
+from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration
 
 EXAMPLES: Final = examples(
@@ -80,7 +80,7 @@ def mirror(
                         _show(status, shown, state.terms.decimals, json_output)
                         shown = status
             except TimeoutError:
-                raise CommandError(
+                raise OperationError(
                     f"round {present} has not reached {child.label} within "
                     f"{format_duration(delay + GRACE_SECONDS)}: run the command again to keep waiting"
                 ) from None

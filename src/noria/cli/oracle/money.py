@@ -9,7 +9,6 @@ import typer
 from noria.cli.oracle.descriptions import describe_money, money_warning
 from noria.cli.oracle.feed_options import positive_amount
 from noria.cli.oracle.session import run_as
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, address_option
@@ -21,6 +20,7 @@ from noria.oracle.hub.calls import claim_call, fund_call
 from noria.oracle.hub.views import read_credit, read_feed
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import BadArgument, OperationError
 
 app = typer.Typer()
 
@@ -46,9 +46,9 @@ def fund(
         name = checksum_address(address)
         feed = await read_feed(access, address)
         if feed is not None and not feed.definition.uses_panel:
-            raise CommandError(f"{name} has named signers and needs no money: they pay their own gas")
+            raise OperationError(f"{name} has named signers and needs no money: they pay their own gas")
         if not (force or address == account.address or await access.code(address)):
-            raise CommandError(f"{name} is no feed or contract on this chain: check it, or add --force")
+            raise OperationError(f"{name} is no feed or contract on this chain: check it, or add --force")
         await account.call_hub(f"paying {format_amount(wei)} for {name}", fund_call(address), wei)
         if (feed := await read_feed(access, address)) is None:
             credit = await read_credit(access, address)

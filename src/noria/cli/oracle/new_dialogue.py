@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 import typer
 
 from noria.cli.oracle.trial import describe, heed, trial_of
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.output import note
 from noria.oracle.extract import NoValue, exact_number, select
 from noria.oracle.fetching.fetcher import Fetcher
@@ -35,6 +34,7 @@ from noria.oracle.sources.paths import Steps, format_path, leaves, parse_path
 from noria.oracle.sources.urls import encode_arguments
 from noria.oracle.sources.values import explain_path, number_or_none, page_json, show_leaf
 from noria.oracle.terms import DECIMALS_MAX
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 
 LISTED_MAX: Final = 40
 
@@ -96,7 +96,7 @@ def create_source(
     print("\n".join(describe(source, trial.reading)), flush=True)
     heed(trial.warnings, force=force or choices.asks)
     if trial.warnings and not force and _ask("Write it anyway?", "--force", "no").lower() not in ("y", "yes"):
-        raise CommandError("nothing was written: run the command again, or accept the source with --force")
+        raise OperationError("nothing was written: run the command again, or accept the source with --force")
     if settings.trusted or exposed_secrets(source):
         output.touch(mode=0o600)
     write_source(source, output)
@@ -126,15 +126,15 @@ async def _read_pages(draft: SourceDocument, args: bytes, settings: FetchSetting
             try:
                 page = await fetcher.fetch(url, rule.headers, body=rule.filled_body(args, now))
                 if page.status != 200:
-                    raise CommandError(
+                    raise OperationError(
                         f"page {number} has status {page.status} and says {show_leaf(page.content)}: "
                         "check the URL and the arguments"
                     )
                 trees.append(page_json(page))
             except FetchError as error:
-                raise CommandError(f"page {number}: {error}") from None
+                raise OperationError(f"page {number}: {error}") from None
             except NoValue as error:
-                raise CommandError(
+                raise OperationError(
                     f"page {number} begins {show_leaf(page.content)}: {error}; "
                     "use the site's JSON API, or a source with a function"
                 ) from None
@@ -179,7 +179,7 @@ def _choose_path(number: int, tree: Any, is_text: bool) -> Steps:
     values = list(leaves(tree))
     if not any(is_text or number_or_none(leaf) is not None for _, leaf in values):
         remedy = "add --text to use a text" if values else "check the URL and the arguments"
-        raise CommandError(f"page {number} has no value that fits, only {show_leaf(tree)}: {remedy}")
+        raise OperationError(f"page {number} has no value that fits, only {show_leaf(tree)}: {remedy}")
     rows = {str(row): (format_path(steps), show_leaf(leaf)) for row, (steps, leaf) in enumerate(values, 1)}
     print(f"Page {number} contains:")
     _list(rows)

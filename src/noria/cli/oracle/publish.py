@@ -17,7 +17,6 @@ from noria.cli.oracle.loading import (
 from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption
 from noria.cli.oracle.trial import check_source, heed, run_computation
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption
@@ -32,6 +31,7 @@ from noria.oracle.sources.checks import explain_error
 from noria.oracle.sources.document import SourceDocument
 from noria.portal.costs import SOURCE_FEE_MAX, Budget, read_budget
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import OperationError
 
 EXAMPLES = examples(
     "noria oracle publish weather.json --arg city=Berlin",
@@ -101,6 +101,6 @@ def _check_without_example(source: SourceDocument, *, force: bool) -> None:
             "give an example with --arg NAME=VALUE or --input"
         )
     elif source.computation.output is not None:
-        raise CommandError(explain_error(source, reading))
+        raise OperationError(explain_error(source, reading))
     else:
         heed([f"with the empty input, {explain_error(source, reading)}; give --input"], force=force)

@@ -24,7 +24,6 @@ from noria.childchain.operator.execution import ChildExecution
 from noria.cli.oracle.descriptions import table
 from noria.cli.oracle.session import run_on_node
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.output import note, show, warn
@@ -37,6 +36,7 @@ from noria.portal.status import Status, chain_name
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
@@ -107,12 +107,12 @@ async def _search(main: RpcAccess, key: Hash32, reference: str | None) -> list[S
                 found = await _locate_all(key, chains)
             found = [await explain(each, chains) for each in found]
         except ChainAccessError as error:  # `reach_operator` would blame the operator.
-            raise CommandError(str(error)) from None
+            raise OperationError(str(error)) from None
     if not found:
         number = int.from_bytes(key)
         if not number >> 128:
             remedy = f"`noria oracle explain {number}` knows the oracle's other requests"
-        raise CommandError(f"Portal has no trace of it on {' or '.join(map(chain_name, chains))}: {remedy}")
+        raise OperationError(f"Portal has no trace of it on {' or '.join(map(chain_name, chains))}: {remedy}")
     return found
 
 
@@ -125,7 +125,7 @@ async def _locate_all(key: Hash32, chains: Mapping[int, ChainAccess]) -> list[St
                 outcome = "has no request or letter" if sent.ok else "reverted, and so sent nothing"
                 if not sent.ok and (reason := await _oversize(access, key)):
                     outcome += f": {reason}"
-                raise CommandError(f"this transaction on {chain_name(number)} {outcome}")
+                raise OperationError(f"this transaction on {chain_name(number)} {outcome}")
             break
     if len(ids := list(dict.fromkeys(ids))) > IDS_MAX:
         warn(f"the transaction has {len(ids)} requests and letters: these are the first {IDS_MAX}")

@@ -22,7 +22,6 @@ from noria.cli.oracle.feed_options import (
 )
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, fetch_settings, parse_arg_options
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption
@@ -41,6 +40,7 @@ from noria.oracle.hub.views import read_feed
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import ZERO_HASH
 
 EXAMPLES: Final = examples(
@@ -92,7 +92,7 @@ def serve(
             definition = (await find_feed(account.access, feed, key.address)).definition
         await account.check_signer(definition)
         if definition.terms.decimals != source.decimals:
-            raise CommandError(
+            raise OperationError(
                 f"the feed has {definition.terms.decimals} decimals, and {file} has {source.decimals}: "
                 "correct the file"
             )
@@ -166,7 +166,7 @@ async def _refuse_second_feed(account: OracleAccount, definition: FeedDefinition
     """
     if others := await feeds_called(account.access, definition.args.decode(), account.address):
         other = max(others, key=lambda each: each.latest.time if each.latest else 0)
-        raise CommandError(
+        raise OperationError(
             f"a feed with this title and signer has other terms ({describe_terms(other.terms)}): continue it "
             f"with --feed {checksum_address(other.address)}, or open a second one with `noria oracle feed`"
         )

@@ -9,10 +9,10 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.sources.errors import InvalidArguments
 from noria.oracle.sources.urls import encode_arguments
+from noria.primitives.errors import BadArgument, bad_argument
 
 SourceArgument = Annotated[Path, typer.Argument(help="The source's file.", metavar="FILE")]
 ArgOption = Annotated[

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from noria.cli.oracle.source_options import CheckOptions, fetch_settings
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import note
 from noria.node.programs.files import PACKAGED
@@ -19,6 +18,7 @@ from noria.oracle.sources.document import InvalidArguments, InvalidSource, Sourc
 from noria.oracle.sources.paths import format_path
 from noria.oracle.sources.trial import Trial, run_trial, try_computation
 from noria.oracle.sources.values import number_or_none, show_leaf
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes import ensure_installed
 
@@ -49,7 +49,7 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
         raise BadArgument("--expect needs a number such as 3000.5, and a source that returns a number")
     if source.computation is not None:
         if (reading := run_computation(source, args)).error is not None:
-            raise CommandError(explain_error(source, reading))
+            raise OperationError(explain_error(source, reading))
         return Trial(reading, [], [])
     if source.function is not None:
         ensure_installed()
@@ -58,7 +58,7 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
     except InvalidArguments as error:
         raise BadArgument(f"--arg: {error}") from None
     except InvalidSource as error:
-        raise CommandError(f"{error} (for your own API, use `try --private` and `serve`)") from None
+        raise OperationError(f"{error} (for your own API, use `try --private` and `serve`)") from None
     if expected is not None and trial.reading.number is not None:
         trial.warnings.extend(unexpected(source, trial.reading.number, expected))
     return trial
@@ -109,6 +109,6 @@ def heed(warnings: Sequence[str], *, force: bool) -> None:
     for warning in warnings:
         note(f"warning: {warning}")
     if warnings and not force:
-        raise CommandError(
+        raise OperationError(
             f"{count_of(len(warnings), 'warning')}: correct the source, or accept it with --force"
         )

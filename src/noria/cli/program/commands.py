@@ -13,9 +13,10 @@ import typer
 from noria._core import INSTRUMENTER_VERSION, InvalidProgram, instrument
 from noria._core import inspect as inspect_module
 from noria.cli.run.program import read_module
-from noria.cli.shared.errors import EXIT_FAILURE, CommandError
+from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
+from noria.primitives.errors import OperationError
 from noria.work.attachments import attachments
 from noria.work.ids import program_id
 from noria.work.results.decode import printable
@@ -85,7 +86,7 @@ def publish(
 
     found = examine(read_module(path))
     if not found["accepted"]:
-        raise CommandError(f"{path} would be refused by every miner: {found['refusal']['message']}")
+        raise OperationError(f"{path} would be refused by every miner: {found['refusal']['message']}")
     wei = amount_option(royalty, "--royalty")
     metadata = note.encode(errors="surrogateescape")
     answer = asyncio.run(publish_program(node, bytes.fromhex(found["program"]), wei, metadata))

@@ -10,7 +10,6 @@ from noria.bindings.market.calls import METADATA_BYTES_MAX, publish_call, set_ro
 from noria.bindings.market.events import PUBLISHED_TOPIC, Published, decode_event
 from noria.bindings.market.views import read_program
 from noria.bindings.sending import send_transaction
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.node_access import requester_access
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.providers.node_errors import CallFailed
@@ -18,6 +17,7 @@ from noria.client.wallet import open_wallet
 from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Hash32
 
 LOG_BLOCKS: Final = 5_000
@@ -32,9 +32,9 @@ async def publish_program(node: str | None, program: bytes, royalty: int, metada
     async with requester_access(node, pays=True) as access:
         existing = await read_program(access, program)
         if existing is not None and existing.pinned:
-            raise CommandError(f"0x{program.hex()} is pinned by the chain and cannot be published")
+            raise OperationError(f"0x{program.hex()} is pinned by the chain and cannot be published")
         if existing is not None and existing.developer != wallet.address:
-            raise CommandError(
+            raise OperationError(
                 f"0x{program.hex()} is already published by {checksum_address(existing.developer)}"
             )
         if existing is None:

@@ -20,9 +20,10 @@ from noria.cli.run.inputs.reading import (
 )
 from noria.cli.run.program import is_program, run_program
 from noria.cli.run.tasks import ProgramTask, plan_tasks
-from noria.cli.shared.errors import BadArgument, show_warning
+from noria.cli.shared.errors import show_warning
 from noria.cli.shared.help import examples
 from noria.cli.shared.quantities import parse_fuel
+from noria.primitives.errors import BadArgument
 from noria.primitives.types import FUEL_MAX
 
 EXAMPLES: Final = examples(

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
-from noria.cli.shared.errors import BadArgument, CommandError, writing
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.folders import compiled_folder
 from noria.work.receipts import Status
 from noria.work.results.decode import printable
@@ -54,7 +55,7 @@ class UnitLimits:
     seed: int | None = None
 
 
-class UnitNotOk(CommandError):
+class UnitNotOk(OperationError):
     """A unit ended with a status other than ok."""
 
     def __init__(self, status: Status, message: str) -> None:
@@ -198,7 +199,7 @@ def writer(output: Path | None) -> Iterator[Callable[[bytes], None]]:
     try:
         descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
     except OSError as error:
-        raise CommandError(f"--output {output} cannot be written: {error.strerror}") from None
+        raise OperationError(f"--output {output} cannot be written: {error.strerror}") from None
 
     def write(data: bytes) -> None:
         _write_all(output, descriptor, data)
@@ -216,7 +217,7 @@ def _to_stdout(data: bytes) -> None:
         try:
             text = data.decode()
         except UnicodeDecodeError:
-            raise CommandError(
+            raise OperationError(
                 f"cannot print {len(data)} bytes of binary output to a terminal: use --output FILE"
             ) from None
         sys.stdout.write(printable(text))

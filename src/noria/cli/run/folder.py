@@ -12,12 +12,14 @@ from typing import Final
 
 from noria.cli.run.display import ProgressDisplay
 from noria.cli.run.lookups import ScriptLookups
-from noria.cli.shared.errors import BadArgument, CommandError, one_line, writing
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_program
 from noria.work.files.source import FolderSource
@@ -126,7 +128,7 @@ class UnitFolder:
         ------
         FileExistsError
             If a file is saved under another name, because it differs from an existing one.
-        CommandError, MalformedResult
+        OperationError, MalformedResult
             If a file cannot be written.
         """
         if self._output_dir is None:
@@ -189,14 +191,14 @@ def file_errors() -> Iterator[None]:
     try:
         yield
     except FileChanged as error:
-        raise CommandError(
+        raise OperationError(
             f"{error.path or 'a file'} changed or vanished during the run: repeat the command, and leave the "
             "file alone until it has ended"
         ) from None
     except FileExistsError as error:
         if error.errno is not None:
             raise
-        raise CommandError(str(error)) from None
+        raise OperationError(str(error)) from None
 
 
 @contextmanager

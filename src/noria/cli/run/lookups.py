@@ -8,13 +8,13 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from noria.cli.shared.errors import one_line
 from noria.client.files.errors import FileNotSent
 from noria.client.files.lookups import CALLS_MAX, patterns_of, surprises
 from noria.client.files.missing import Search
 from noria.client.files.sought import Sought
 from noria.client.files.survey import survey
 from noria.primitives.syntax import parse_quietly
+from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script
 from noria.work.files.source import FolderSource
 

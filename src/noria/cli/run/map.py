@@ -21,10 +21,11 @@ from noria.cli.run.inputs.parameters import FunctionParameters, read_parameters
 from noria.cli.run.inputs.reading import InputFormat, Inputs, open_inputs
 from noria.cli.run.results import FileResults, StreamResults, held_results
 from noria.cli.run.script import CallResult, line_archive, python_runtime, result_record, unit_of
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.client.futures import CallFuture
 from noria.client.labels import call_label
 from noria.client.random_streams import RandomStreams, Repeats
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.scripts import ScriptFunction, read_script
@@ -79,7 +80,7 @@ def run_map(
 
     Raises
     ------
-    CommandError
+    OperationError
         If a line failed, or could not be run on this machine.
     """
     called = folder.function(read_script(path), function)
@@ -214,7 +215,7 @@ def map_lines(
 
     Raises
     ------
-    CommandError
+    OperationError
         If a line failed or could not run.
     """
     counts = MapCounts()
@@ -238,9 +239,9 @@ def map_lines(
         results.finish()
     print(counts, file=sys.stderr)
     if counts.not_run:
-        raise CommandError(f"{counts.not_run} lines could not be run: run the same command again")
+        raise OperationError(f"{counts.not_run} lines could not be run: run the same command again")
     if counts.failed:
-        raise CommandError(f"{counts.failed} of {counts.lines} lines failed: see the errors in the results")
+        raise OperationError(f"{counts.failed} of {counts.lines} lines failed: see the errors in the results")
 
 
 class LineMap:

@@ -20,9 +20,9 @@ from noria.cli.run.display import (
 )
 from noria.cli.run.folder import UnitFolder
 from noria.cli.run.tasks import ProgramTask
-from noria.cli.shared.errors import BadArgument
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
+from noria.primitives.errors import BadArgument
 from noria.work.attachments import attachments
 from noria.work.ids import blob_id, program_id
 from noria.work.logs import marked

@@ -18,8 +18,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, Self
 
-from noria.cli.shared.errors import BadArgument, CommandError, writing
 from noria.primitives.disk.file_lock import try_lock
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.results.decode import printable
 
 RECORD_BYTES_MAX: Final = 256 << 20
@@ -70,7 +71,7 @@ class FileResults:
     ------
     BadArgument
         If the file contains anything other than results.
-    CommandError
+    OperationError
         If the file is not writable, or another process holds the lock.
     """
 
@@ -82,7 +83,7 @@ class FileResults:
         try:
             self._descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
         except OSError as error:
-            raise CommandError(f"--output {path} cannot be written: {error.strerror}") from None
+            raise OperationError(f"--output {path} cannot be written: {error.strerror}") from None
         try:
             self._lock()
             self._read()
@@ -109,7 +110,7 @@ class FileResults:
 
         Raises
         ------
-        CommandError
+        OperationError
             If the record belongs to a different unit.
         """
         self._lines = max(self._lines, line)
@@ -117,7 +118,7 @@ class FileResults:
         if entry is None:
             return None
         if entry.unit not in (unit, former):
-            raise CommandError(
+            raise OperationError(
                 f"{self.path.name} has a result for line {line} from a different script, function, input, "
                 "fuel limit or runtime, or from another --seed, other --files or a run with or without "
                 "--output-dir: choose another --output, or delete the file to start again"
@@ -141,7 +142,7 @@ class FileResults:
         """Sort the file into input order and replace it atomically."""
         lines = sorted(self._entries)
         if lines and lines[-1] > self._lines:
-            raise CommandError(
+            raise OperationError(
                 f"{self.path.name} has a result for line {lines[-1]}, which is no longer in the input: "
                 "choose another --output, or delete the file to start again"
             )
@@ -202,7 +203,7 @@ class FileResults:
         if not self.path.is_file():
             raise BadArgument(f"--output {self.path} is not a regular file: pass a file, or remove --output")
         if not try_lock(self._descriptor):
-            raise CommandError(f"{self.path} is being written by another process: wait for it, or stop it")
+            raise OperationError(f"{self.path} is being written by another process: wait for it, or stop it")
 
     def _read(self) -> None:
         """Index the existing records and truncate an incomplete last line."""

@@ -20,9 +20,10 @@ from noria.cli.run.display import (
     writer,
 )
 from noria.cli.run.folder import UnitFolder
-from noria.cli.shared.errors import CommandError, one_line
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
+from noria.primitives.errors import OperationError
+from noria.primitives.text import one_line
 from noria.work.capture.scripts import ScriptFunction, read_script
 from noria.work.functions import RemoteError, RemoteTraceback, decode_result
 from noria.work.logs import marked
@@ -70,7 +71,7 @@ def run_script(
 
     Raises
     ------
-    CommandError
+    OperationError
         If the function raised an exception, or the unit's status is not ok.
     """
     called = folder.function(read_script(path), function)
@@ -98,7 +99,7 @@ def run_script(
     folder.save(future.files, record.unit_id)
     if answer.failure is not None:
         message = ": ".join(filter(None, (path.name, answer.failure.type, one_line(answer.failure.message))))
-        raise UnitNotOk(record.status, message) if record.status != Status.OK else CommandError(message)
+        raise UnitNotOk(record.status, message) if record.status != Status.OK else OperationError(message)
 
 
 def line_archive(called: ScriptFunction, call: bytes, streams: RandomStreams, line: int) -> bytes:

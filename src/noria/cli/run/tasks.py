@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.cli.run.display import STDIO, writer
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 SUFFIX: Final = ".out"
 FILES_SUFFIX: Final = ".files"

@@ -7,13 +7,14 @@ import time
 from http.client import HTTPException
 from typing import Any
 
-from noria.cli.shared.errors import CommandError, bad_argument, one_line
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url
+from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.hexes import read_quantity
 from noria.primitives.http_post import HttpPoster, request_path
+from noria.primitives.text import one_line
 
 
-class RpcRefused(CommandError):
+class RpcRefused(OperationError):
     """The node answered with a JSON-RPC error.
 
     Attributes
@@ -51,12 +52,12 @@ class Endpoint:
         self._next_id = 1
 
     def call(self, method: str, *params: object) -> Any:
-        """Send one request and return its result; raise `RpcRefused` or `CommandError`."""
+        """Send one request and return its result; raise `RpcRefused` or `OperationError`."""
         request = {"jsonrpc": "2.0", "id": self._next_id, "method": method, "params": params}
         self._next_id += 1
         answer = self._post(json.dumps(request).encode())
         if not isinstance(answer, dict):
-            raise CommandError(f"{self.url} does not speak JSON-RPC: the response is not an object")
+            raise OperationError(f"{self.url} does not speak JSON-RPC: the response is not an object")
         error = answer.get("error")
         if isinstance(error, dict):
             code = error.get("code")
@@ -64,7 +65,7 @@ class Endpoint:
                 method, code if isinstance(code, int) else 0, str(error.get("message", "")), error.get("data")
             )
         if "result" not in answer:
-            raise CommandError(f"{self.url} does not speak JSON-RPC: the response has no result or error")
+            raise OperationError(f"{self.url} does not speak JSON-RPC: the response has no result or error")
         return answer["result"]
 
     def quantity(self, method: str, *params: object) -> int:
@@ -77,20 +78,22 @@ class Endpoint:
         try:
             response, answer = poster.post(request_path(self._parts), body, deadline, MAX_ANSWER_BYTES)
         except TimeoutError:
-            raise CommandError(f"{self.url} did not answer within {WAIT_SECONDS:.0f} s") from None
+            raise OperationError(f"{self.url} did not answer within {WAIT_SECONDS:.0f} s") from None
         except (OSError, HTTPException) as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-            raise CommandError(f"cannot reach a node at {self.url}: {reason}") from None
+            raise OperationError(f"cannot reach a node at {self.url}: {reason}") from None
         finally:
             poster.close()
         if len(answer) > MAX_ANSWER_BYTES:
-            raise CommandError(f"{self.url} sent more than {MAX_ANSWER_BYTES} bytes")
+            raise OperationError(f"{self.url} sent more than {MAX_ANSWER_BYTES} bytes")
         try:
             return json.loads(answer)
         except (ValueError, RecursionError):
             text = one_line(answer[:200].decode(errors="replace"))
             because = f": {text}" if text else ""
-            raise CommandError(f"{self.url} answered HTTP {response.status} without JSON{because}") from None
+            raise OperationError(
+                f"{self.url} answered HTTP {response.status} without JSON{because}"
+            ) from None
 
 
 def parse_quantity(value: object, what: str) -> int:
@@ -98,4 +101,4 @@ def parse_quantity(value: object, what: str) -> int:
     try:
         return read_quantity(value, what)
     except ValueError as error:
-        raise CommandError(str(error)) from None
+        raise OperationError(str(error)) from None

@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import note
 from noria.cli.shared.secrets import (
@@ -21,6 +20,7 @@ from noria.cli.shared.secrets import (
 from noria.client.wallet import open_wallet, wallet_folder
 from noria.execution.accounts import Keystore, key_address, parse_private_key
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 
 
@@ -49,7 +49,7 @@ class KeyOptions:
             return open_wallet(create=create, report=note).key
         address = None if self.sender is None else address_option(self.sender, "--from")
         if (key := private_key_of(address, self.private_key_file, self.keystore, self.password_file)) is None:
-            raise CommandError(
+            raise OperationError(
                 f"{self.sender} is not in the keystore: run `noria account import`, or pass "
                 "--private-key-file"
             )

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError, bad_argument
 from noria.cli.shared.output import note, warn
 from noria.client.providers.local_network import NODE_VARIABLE, local_networks, miner_url
 from noria.client.providers.node_url import DEFAULT_URL
 from noria.client.providers.saved_network import load_network
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
+from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.types import Address, Wei
 
 if TYPE_CHECKING:
@@ -152,7 +152,7 @@ def _local_url(is_own: bool) -> str:
         return DEFAULT_URL
     try:
         Endpoint(DEFAULT_URL).quantity("eth_chainId")
-    except CommandError:
+    except OperationError:
         return miner if is_own and miner else asyncio.run(answering_url())
     return DEFAULT_URL
 

@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, bad_argument
 from noria.node.config import RELAY_MODES, NodeConfig, Setting, check_start, load_config
 from noria.node.errors import InvalidConfiguration, InvalidSetting
+from noria.primitives.errors import BadArgument, bad_argument
 
 ConfigOption = Annotated[
     Path | None,

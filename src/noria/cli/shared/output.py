@@ -7,7 +7,8 @@ import sys
 
 import typer
 
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 
 
 def show(json_output: bool, text: str, /, **fields: object) -> None:
@@ -30,4 +31,4 @@ def confirm(question: str, yes: bool) -> None:
     if not yes and not sys.stdin.isatty():
         raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
     if not yes and not typer.confirm(question, err=True):
-        raise CommandError("nothing has changed")
+        raise OperationError("nothing has changed")

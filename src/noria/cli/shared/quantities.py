@@ -8,7 +8,7 @@ from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Final
 
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 from noria.primitives.types import FUEL_MAX
 
 _DECIMAL: Final = r"[0-9]{1,80}(?:\.[0-9]{1,80})?|\.[0-9]{1,80}"

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 from platformdirs import user_data_path
 
-from noria.cli.shared.errors import CommandError
+from noria.primitives.errors import OperationError
 from noria.primitives.text import as_utf8
 
 MAX_SECRET_FILE_BYTES: Final = 64 * 1024
@@ -39,7 +39,7 @@ def read_password(file: Path | None, prompt: str, *, confirm: bool = False) -> s
         lines = read_secret_file(file, "--password-file", is_password=True).splitlines()
         return lines[0] if lines else ""
     if not sys.stdin.isatty():
-        raise CommandError("cannot prompt for a password without a terminal: use --password-file")
+        raise OperationError("cannot prompt for a password without a terminal: use --password-file")
     return str(typer.prompt(prompt, hide_input=True, confirmation_prompt=confirm, err=True))
 
 
@@ -52,12 +52,12 @@ def read_secret_file(path: Path, option: str, *, is_password: bool = False) -> s
         with path.open("rb") as file:
             data = file.read(MAX_SECRET_FILE_BYTES + 1)
     except OSError as error:
-        raise CommandError(f"{option} {path}: {error.strerror}") from None
+        raise OperationError(f"{option} {path}: {error.strerror}") from None
     if len(data) > MAX_SECRET_FILE_BYTES:
-        raise CommandError(
+        raise OperationError(
             f"{option} {path}: too large for a key or password (over {MAX_SECRET_FILE_BYTES} bytes)"
         )
     try:
         return (data if is_password else as_utf8(data)).decode()
     except UnicodeDecodeError:
-        raise CommandError(f"{option} {path}: not UTF-8 text") from None
+        raise OperationError(f"{option} {path}: not UTF-8 text") from None

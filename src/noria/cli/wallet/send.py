@@ -12,7 +12,6 @@ import typer
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption
 from noria.cli.shared.endpoint import Endpoint, RpcRefused, parse_quantity
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions, private_key_of
 from noria.cli.shared.node_access import RpcVariableOption, amount_option, rpc_url
@@ -22,6 +21,7 @@ from noria.execution.fees import capped_tip
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.backoff import Backoff
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import PrivateKey
 
@@ -121,14 +121,14 @@ def send(
     receipt = await_receipt(node, transaction_hash, wait_seconds)
     print(json.dumps(receipt, indent=2) if json_output else _summary(receipt, transaction_hash))
     if receipt.get("status") != "0x1":
-        raise CommandError(f"the transaction {transaction_hash} was included in a block but reverted")
+        raise OperationError(f"the transaction {transaction_hash} was included in a block but reverted")
 
 
 def _send_unlocked(node: Endpoint, sender: bytes, transaction: dict[str, Any]) -> str:
     account = "0x" + sender.hex()
     held = node.call("eth_accounts")
     if not isinstance(held, list) or account not in [str(each).lower() for each in held]:
-        raise CommandError(
+        raise OperationError(
             f"{account} is neither in the keystore nor unlocked by the node: "
             "run `noria account import`, or pass --private-key-file"
         )
@@ -177,7 +177,7 @@ def _send_signed(node: Endpoint, key: PrivateKey, transaction: dict[str, Any]) -
 
 def _hash_of(answer: object) -> str:
     if not isinstance(answer, str) or len(answer) != 66:
-        raise CommandError(f"the node answered {answer!r:.80} instead of a transaction hash")
+        raise OperationError(f"the node answered {answer!r:.80} instead of a transaction hash")
     return answer
 
 
@@ -195,7 +195,7 @@ def await_receipt(node: Endpoint, transaction_hash: str, wait_seconds: float) ->
             announced = True
         left = deadline - time.monotonic()
         if left <= 0:
-            raise CommandError(
+            raise OperationError(
                 f"{transaction_hash} was sent but not included within {wait_seconds:g} s; a later block may "
                 "still include it"
             )

@@ -9,6 +9,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.work.ids import blob_id
 
 IMAGE_BYTES_MAX: Final = (8 << 20) - 1
@@ -19,7 +20,7 @@ _SIGNATURES: Final = {
 }
 
 
-class NoImage(Exception):
+class NoImage(Error):
     """The output cannot be displayed; the message says why."""
 
 

@@ -20,7 +20,6 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values
 from noria.cli.job import store as job_store
 from noria.cli.job.chain import read_on_chain, with_chain
-from noria.cli.shared.errors import CommandError
 from noria.cli.web.images import NoImage, read_image
 from noria.cli.web.upstream import Visitor
 from noria.client.disputes.reading import read_disputes, unread_disputes
@@ -29,6 +28,7 @@ from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
 from noria.rpc.errors import ParamError, server_error
@@ -169,7 +169,7 @@ async def _read(read: Callable[[JobJournal], _T]) -> _T | None:
 
     try:
         return await asyncio.to_thread(run)
-    except (JournalError, CommandError, OSError) as error:
+    except (JournalError, OperationError, OSError) as error:
         raise server_error(str(error)) from None
 
 

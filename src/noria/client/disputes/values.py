@@ -7,10 +7,11 @@ from enum import StrEnum
 
 from noria.bindings.court.values import Answer, Case, Conviction, CourtRules
 from noria.market.requester.verification.evidence import Evidence
+from noria.primitives.errors import Error
 from noria.primitives.types import Address
 
 
-class DisputeError(Exception):
+class DisputeError(Error):
     """A dispute cannot continue now. What it has sent stays valid."""
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from noria.primitives.errors import Error
 from noria.work.functions import CannotTravel
 
 
-class FileChanged(RuntimeError):
+class FileChanged(RuntimeError, Error):
     """A file changed or vanished while a call still needed it. `path` names it."""
 
     def __init__(self, path: Path | None) -> None:
@@ -29,7 +30,7 @@ class FileNotWritten(UserWarning):
     """A file that a call wrote is discarded, or saved under another name."""
 
 
-class NeedsOwnUnit(Exception):
+class NeedsOwnUnit(Error):
     """The calls of a group need a unit each: for a folder, or because their initializer changes a library."""
 
 

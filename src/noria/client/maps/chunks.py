@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
 from noria.client.errors import OutOfFuel, UnitFailed
 from noria.client.files.errors import NeedsOwnUnit
+from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.recipes import sent_from
 from noria.work.capture.state.callers import in_this_context
@@ -141,7 +142,7 @@ class StartUnit(Protocol):
         ...
 
 
-class LongCallFailed(Exception):
+class LongCallFailed(Error):
     """A unit ended with the `error` of its call at `position`. The short calls before it gave no results."""
 
     def __init__(self, position: int, error: Exception) -> None:
@@ -313,7 +314,7 @@ class ChunkFuture(Future[Chunk]):
             self.set_running_or_notify_cancel()
 
 
-class UnexpectedChunk(ValueError):
+class UnexpectedChunk(ValueError, Error):
     """A unit returned an impossible number of results, or no list of them."""
 
 

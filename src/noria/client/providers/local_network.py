@@ -11,6 +11,7 @@ import msgspec
 
 from noria.client.providers.node_url import DEFAULT_URL, InvalidUrl, socket_url
 from noria.client.providers.saved_network import GroupNetwork, SavedNetworkError, load_network
+from noria.primitives.errors import Error
 from noria.primitives.text import as_utf8
 
 NODE_VARIABLE: Final = "NORIA_NODE"
@@ -26,7 +27,7 @@ MINER_POINTER: Final = "local-miner"
 FILE_BYTES_MAX: Final = 1 << 20
 
 
-class NoNode(ValueError):
+class NoNode(ValueError, Error):
     """No node is available; the message explains how to start one."""
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
+from noria.primitives.errors import Error
+
 DEFAULT_URL: Final = "http://127.0.0.1:8545"
 MAX_ANSWER_BYTES: Final = 32 * 1024 * 1024
 """Longest answer that is read from a node."""
@@ -13,7 +15,7 @@ WAIT_SECONDS: Final = 30.0
 _SOCKETS: Final = {"http": "ws", "https": "wss", "ws": "ws", "wss": "wss"}
 
 
-class InvalidUrl(ValueError):
+class InvalidUrl(ValueError, Error):
     """Not the URL of a node."""
 
 

@@ -14,6 +14,7 @@ from noria.client.providers.node_url import socket_url
 from noria.market.sponsorship import Sponsor
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.errors import Error
 from noria.primitives.text import as_utf8
 from noria.primitives.types import HASH_BYTES
 
@@ -24,7 +25,7 @@ KEY_BYTES: Final = 32
 LOCK_SECONDS: Final = 2.0
 
 
-class SavedNetworkError(Exception):
+class SavedNetworkError(Error):
     """The saved network cannot be read or written; the message gives the remedy."""
 
 

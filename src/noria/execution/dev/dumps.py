@@ -12,13 +12,14 @@ from msgspec import Raw
 
 from noria.execution.dev.chain import BLOCKS_AT_ONCE_MAX, DevChain
 from noria.execution.dev.clock import TIMESTAMP_MAX
+from noria.primitives.errors import Error
 
 DUMP_BYTES_MAX: Final = 128 << 20
 """Largest dump after decompression."""
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 
 
-class InvalidDump(ValueError):
+class InvalidDump(ValueError, Error):
     """A dump cannot be loaded. The message gives the reason."""
 
 

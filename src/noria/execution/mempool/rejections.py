@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from noria.primitives.errors import Error
 
-class RejectedTransaction(Exception):
+
+class RejectedTransaction(Error):
     """The mempool rejected a transaction, or dropped it before it was mined.
 
     Attributes

@@ -10,13 +10,14 @@ import msgspec
 
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
+from noria.primitives.errors import Error
 from noria.primitives.hexes import parse_data, parse_quantity
 from noria.primitives.types import Address, Wei
 
 _T = TypeVar("_T")
 
 
-class SpecError(Exception):
+class SpecError(Error):
     """A chain specification is invalid. The one-line message gives the field, the reason and the remedy."""
 
 

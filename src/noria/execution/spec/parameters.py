@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Final
 
 from noria.primitives.amounts import format_amount
+from noria.primitives.errors import Error
 from noria.primitives.types import FUEL_MAX, NOR, UINT256_MAX
 
 BASIS_POINTS: Final = 10_000
@@ -19,7 +20,7 @@ COURT_BLOCKS_MIN: Final = 32
 """Shortest phase of a case. It also applies to development networks, whose ``court_blocks`` is 16."""
 
 
-class InvalidParameters(ValueError):
+class InvalidParameters(ValueError, Error):
     """A parameter is invalid. The one-line message gives its name, its value and the remedy."""
 
 

@@ -26,6 +26,7 @@ from noria.hosting.heads import Certificate
 from noria.hosting.runner import STATE_BYTES_MAX
 from noria.hosting.version import OWNER, VERSION_BYTES_MAX
 from noria.primitives.disk.files import atomic_file
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32, Signature
@@ -35,7 +36,7 @@ from noria.work.ids import BlobId, blob_id
 _BYTES_MAX: Final = VERSION_BYTES_MAX + STATE_BYTES_MAX + 3 * MANIFEST_BYTES_MAX
 
 
-class InvalidBackup(ValueError):
+class InvalidBackup(ValueError, Error):
     """A file is not an unchanged backup by this account."""
 
 

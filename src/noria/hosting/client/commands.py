@@ -22,6 +22,7 @@ from noria.hosting.adapter.commands import HEADER
 from noria.hosting.adapter.console import MARK, NONCE_BYTES, OUTPUT_BYTES_MAX, masked
 from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse
 from noria.hosting.version import CHUNK_BYTES, OWNER
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
@@ -44,11 +45,11 @@ _FAILED: Final = (500, 502)
 _REPEAT: Final = "You can repeat the command within a day: if it has taken effect, it does not run again"
 
 
-class InvalidCommand(ValueError):
+class InvalidCommand(ValueError, Error):
     """A command line cannot be sent."""
 
 
-class CommandFailed(Exception):
+class CommandFailed(Error):
     """A command has no exit code. The message says whether it has taken effect."""
 
 

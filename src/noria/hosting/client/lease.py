@@ -17,6 +17,7 @@ from noria.hosting.hub import calls, money
 from noria.hosting.hub.views import App, State, read_app, read_offers
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
+from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
@@ -29,7 +30,7 @@ RIVAL_BLOCKS: Final = 3
 """How long another command's equal transaction may take, after ours has failed."""
 
 
-class LeaseError(Exception):
+class LeaseError(Error):
     """The chain does not allow what an owner wants. The message gives the remedy."""
 
 

@@ -28,6 +28,7 @@ from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
 from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Settings, Update
 from noria.network.errors import TransportError
+from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder
@@ -41,11 +42,11 @@ _FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
 _T = TypeVar("_T")
 
 
-class HostsFailed(Exception):
+class HostsFailed(Error):
     """The hosts have not done what the owner asked."""
 
 
-class StartFailed(Exception):
+class StartFailed(Error):
     """A version's start-up has failed on the hosts. The message is its untrusted log."""
 
 

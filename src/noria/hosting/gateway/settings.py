@@ -8,12 +8,14 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final
 
+from noria.primitives.errors import Error
+
 NAME: Final = re.compile(r"[a-z0-9-]{3,40}")
 # A browser reads a name whose last label starts with a digit as an IP address.
 _DOMAIN: Final = re.compile(r"([a-z0-9-]+\.)*[a-z][a-z0-9-]*")
 
 
-class InvalidGatewaySettings(ValueError):
+class InvalidGatewaySettings(ValueError, Error):
     """A setting has an invalid value. The arguments are its name and the problem."""
 
 

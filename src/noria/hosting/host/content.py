@@ -24,6 +24,7 @@ from noria.hosting.messages import (
 from noria.hosting.version import VERSION_BYTES_MAX
 from noria.network.errors import Refusal, TransportError
 from noria.primitives.background import loop_time, stop_tasks
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, MANIFEST_TAG, Folder, InvalidFolder
@@ -34,7 +35,7 @@ PINS_MAX: Final = 6
 RETRY_SECONDS: Final = 1.0
 
 
-class ChunksMissing(Exception):
+class ChunksMissing(Error):
     """No other host has supplied a folder."""
 
 

@@ -1,7 +1,9 @@
 """The errors of inference. No message quotes a prompt or an answer."""
 
+from noria.primitives.errors import Error
 
-class InferenceProblem(Exception):
+
+class InferenceProblem(Error):
     """The base of this package's errors."""
 
 

@@ -8,11 +8,12 @@ from typing import Any, Final
 from noria.inference.engine.errors import InvalidRequest, PromptTooLong
 from noria.market.requester.errors import BudgetSpent, JobError
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import Error
 
 LOGGER: Final = logging.getLogger("noria.gateway")
 
 
-class ApiError(Exception):
+class ApiError(Error):
     """A request has failed. `code` names the cause for programs, and `field` the offending field.
 
     `is_paid` says that miners have charged for the request, so a client that repeats it pays again.

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
 _LISTED_MAX: Final = 6
 _CHARACTERS_MAX: Final = 60
 
 
-class ModelProblem(Exception):
+class ModelProblem(Error):
     """A model cannot be imported, installed or used; base of the errors below."""
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from noria.inference.engine.automaton import RETURN, START, Edge
+from noria.primitives.errors import Error
 
 
 @dataclass(eq=False, slots=True, repr=False)
@@ -27,7 +28,7 @@ NEST: Final = "nest"
 """Ends a subroutine that may recurse. Readings that differ in what follows are merged, which allows more."""
 
 
-class TooComplex(Exception):
+class TooComplex(Error):
     """A `Budget` is used up."""
 
 

@@ -20,6 +20,7 @@ from noria.attestation.quotes import (
 )
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import Attestation, endorsement_digest
+from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Address, Hash32
 from noria.work.receipts import Receipt
@@ -49,7 +50,7 @@ class Objection(Enum):
     EXPENSIVE = "is too expensive", "are too expensive"
 
 
-class EnclaveRejected(Exception):
+class EnclaveRejected(Error):
     """A miner's enclave must not get a job's key. `objection` classifies the reason in the message."""
 
     def __init__(self, objection: Objection, message: str) -> None:

@@ -13,6 +13,7 @@ from noria.attestation.codes import NO_CODES_ADVICE, release_codes
 from noria.attestation.identities import SIMULATED_CODE
 from noria.attestation.quotes import ACCEPTED_STATUSES, STATUSES
 from noria.primitives.addresses import parse_address
+from noria.primitives.errors import Error
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Address
 
@@ -25,7 +26,7 @@ RULES: Final = (
 )
 
 
-class InvalidRule(ValueError):
+class InvalidRule(ValueError, Error):
     """A rule or its file is malformed, or a job's other options contradict it."""
 
 

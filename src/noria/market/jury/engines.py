@@ -12,6 +12,7 @@ from typing import Final, Protocol
 from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import Answer
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.errors import Error
 from noria.work.ids import ProgramId, blob_id
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program, fresh_worker
 from noria.work.workers import ProgramSource, WorkerPool
@@ -25,7 +26,7 @@ LOCAL_WAIT_SECONDS: Final = 10.0
 """How long a case on a local network waits for the second engine's compiler."""
 
 
-class NoAnswer(Exception):
+class NoAnswer(Error):
     """The juror cannot vouch for any result of a unit. The message gives the reason."""
 
 

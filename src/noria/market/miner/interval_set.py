@@ -9,13 +9,15 @@ from typing import Final
 
 import msgspec
 
+from noria.primitives.errors import Error
+
 RANGES_MAX: Final = 65_536
 """Most ranges per set. Bounds the memory that a requester can use with scattered numbers."""
 
 _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[int, int]])
 
 
-class TooScattered(ValueError):
+class TooScattered(ValueError, Error):
     """Adding a number would exceed `RANGES_MAX` ranges."""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
 OPENING_MAY_COME: Final = (
@@ -12,7 +13,7 @@ OPENING_MAY_COME: Final = (
 )
 
 
-class JobError(Exception):
+class JobError(Error):
     """Base class for the failures of a job or of one of its units."""
 
 

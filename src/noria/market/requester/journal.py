@@ -20,6 +20,7 @@ from noria.market.requester.verification import evidence as stored
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.primitives.disk.storage_faults import database_files, remedy
+from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
 
 JOURNAL_VARIABLE: Final = "NORIA_JOBS"
@@ -94,7 +95,7 @@ _ADDED: Final = {"opening_nonce": "integer", "opening_block": "integer", "machin
 """Columns of `jobs` that files of earlier releases lack."""
 
 
-class JournalError(Exception):
+class JournalError(Error):
     """The file cannot be read or written; the message says why."""
 
 

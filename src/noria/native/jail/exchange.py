@@ -13,6 +13,7 @@ from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
 from noria.native.jail import worker
 from noria.native.jail.process import Jail, JailBroken
 from noria.native.outputs import pack_output
+from noria.primitives.errors import Error
 from noria.work.files.manifest import (
     CHUNK_BYTES,
     EMPTY_FOLDER,
@@ -33,7 +34,7 @@ STDOUT_IN_LOG_BYTES: Final = 4096
 _SIGNALS: Final = {number.value: number.name for number in signal.Signals}
 
 
-class LimitReached(Exception):
+class LimitReached(Error):
     """A call must end, with a status and a reason that are equal on all machines."""
 
     def __init__(self, status: Status, reason: str) -> None:

@@ -31,6 +31,7 @@ from noria.node.sync.block_server import first_height_in
 from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, UNDELIVERED_PENALTY, PeerPenalties
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 CHUNK: Final = 32
@@ -59,7 +60,7 @@ class _Branch:
     height: int
 
 
-class ChunkFailed(Exception):
+class ChunkFailed(Error):
     """A chunk could not be fetched or imported."""
 
 

@@ -1,7 +1,9 @@
 """The errors of the oracle's user operations."""
 
+from noria.primitives.errors import Error
 
-class OracleError(Exception):
+
+class OracleError(Error):
     """An operation failed. The message gives the cause and the remedy."""
 
 

@@ -9,12 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 POLL_SECONDS: Final = 0.05
 
 
-class OverLimit(Exception):
+class OverLimit(Error):
     """A unit was stopped."""
 
 

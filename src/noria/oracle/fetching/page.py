@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
+from noria.primitives.errors import Error
+
 CONTENT_BYTES_MAX: Final = 64 << 10
 TRUSTED_CONTENT_BYTES_MAX: Final = 16 << 20
 EVIDENCE_BYTES_MAX: Final = 64 << 10
@@ -39,7 +41,7 @@ class Page:
     is_trusted: bool = field(default=False, compare=False)
 
 
-class FetchError(Exception):
+class FetchError(Error):
     """A fetch gave no page. `rule` names the reason. The message can describe the local network."""
 
     def __init__(self, rule: str, message: str) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 from noria.oracle.observation import Observation
 from noria.oracle.panel.messages import RoundKey, Statement
 from noria.oracle.panel.storage import Storage
+from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 
@@ -23,7 +24,7 @@ CREATE TABLE IF NOT EXISTS forgotten (id INTEGER PRIMARY KEY, until INTEGER NOT 
 """
 
 
-class UnsafeToSign(Exception):
+class UnsafeToSign(Error):
     """The guard cannot rule out another signature for this time."""
 
 

@@ -23,6 +23,7 @@ from noria.oracle.panel.messages import (
     encode_request,
 )
 from noria.oracle.panel.protocol import REQUEST_SECONDS, oracle_protocol
+from noria.primitives.errors import Error
 from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import Address, Hash32
 from noria.work.ids import blob_id
@@ -32,7 +33,7 @@ REDIAL_SECONDS: Final = 5.0
 """Pause between dials to one reporter. Meanwhile requests to it fail at once."""
 
 
-class NoAnswer(Exception):
+class NoAnswer(Error):
     """A reporter is unreachable, has refused, or has sent nonsense. The message may quote it."""
 
 

@@ -11,6 +11,7 @@ from msgspec import Meta
 from noria.oracle.observation import OBSERVATION_BYTES, SignedObservation, error_value, is_number, text_value
 from noria.oracle.panel.protocol import REQUEST_BYTES_MAX
 from noria.oracle.terms import TEXT_BYTES_MAX
+from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 TIME_MAX: Final = 2**63 - 1
@@ -21,7 +22,7 @@ _Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]
 _Time: TypeAlias = Annotated[int, Meta(ge=0, le=TIME_MAX)]
 
 
-class MalformedOracleMessage(ValueError):
+class MalformedOracleMessage(ValueError, Error):
     """The bytes are not a message of the oracle protocol."""
 
 

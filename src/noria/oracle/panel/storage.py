@@ -12,9 +12,10 @@ from typing import Literal
 from noria.primitives.disk.databases import open_database, run_script, transaction
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.disk.storage_faults import database_files, remedy
+from noria.primitives.errors import Error
 
 
-class ReporterStorageError(Exception):
+class ReporterStorageError(Error):
     """A reporter's file cannot be read or written."""
 
 

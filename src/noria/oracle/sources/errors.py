@@ -1,9 +1,11 @@
 """The errors of a source's document and arguments."""
 
+from noria.primitives.errors import Error
 
-class InvalidSource(ValueError):
+
+class InvalidSource(ValueError, Error):
     """A document does not describe a source. The message names the field and the remedy."""
 
 
-class InvalidArguments(ValueError):
+class InvalidArguments(ValueError, Error):
     """Arguments are malformed, missing or unknown to the source."""

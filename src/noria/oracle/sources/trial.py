@@ -15,13 +15,14 @@ from noria.oracle.observer import Reading, observe, observe_computation
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.sources.checks import explain_error, exposed_secrets, find_mistakes, stale_pages, volatile
 from noria.oracle.sources.document import SourceDocument
+from noria.primitives.errors import Error
 from noria.work.ids import ProgramId
 
 SECOND_TRY_SECONDS: Final = 1.1
 """Long enough for a clock in the text to change."""
 
 
-class SourceFailed(ValueError):
+class SourceFailed(ValueError, Error):
     """Reporters would answer with an error."""
 
 

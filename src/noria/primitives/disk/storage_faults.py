@@ -6,14 +6,18 @@ import errno
 import os
 import sqlite3
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
+
+from noria.primitives.errors import Error, OperationError
 
 PROBE_BYTES: Final = 1 << 20
 _DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
-class StorageFault(Exception):
+class StorageFault(Error):
     """A node's file is unusable. The message names the file and the remedy, so a traceback adds nothing."""
 
 
@@ -63,3 +67,15 @@ def write_problem(folder: Path) -> str | None:
         if error.errno in (errno.EROFS, errno.EIO, errno.EACCES, errno.ESTALE):
             return f"{folder} cannot be written ({error.strerror}): check its disk and its permissions"
     return None
+
+
+@contextmanager
+def writing(path: Path, then: str = "repeat the command") -> Iterator[None]:
+    """Name the file and the remedy if a write fails. The error of a write to a descriptor names neither."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        cure = "free some space on its disk" if is_disk_full(error) else "check its disk and its permissions"
+        raise OperationError(f"{path} cannot be written: {error.strerror}; {cure}, then {then}") from None

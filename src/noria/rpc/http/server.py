@@ -13,6 +13,7 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from noria.primitives.background import stop_tasks
+from noria.primitives.errors import Error
 from noria.rpc.config import RpcConfig
 from noria.rpc.http.fast_path import protocols
 from noria.rpc.http.protocol import BoundedHttpProtocol
@@ -20,7 +21,7 @@ from noria.rpc.http.protocol import BoundedHttpProtocol
 _BACKLOG: Final = 1_024
 
 
-class CannotListen(OSError):
+class CannotListen(OSError, Error):
     """The server cannot bind its address."""
 
 

@@ -7,9 +7,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from noria.primitives.disk.storage_faults import is_disk_full
+from noria.primitives.errors import Error
 
 
-class BlobStoreError(Exception):
+class BlobStoreError(Error):
     """Base class of blob store errors."""
 
 

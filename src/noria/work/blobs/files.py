@@ -25,6 +25,7 @@ from typing import Final
 
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.blobs.errors import BlobCorrupt, BlobMissing, BlobTooLarge, UnsafeFolder
 from noria.work.blobs.index import IndexTransaction
@@ -39,7 +40,7 @@ _OURS: Final = {"blobs", "partial", "quarantine", "users"} | _INDEX_FILES
 _BLOB_NAME: Final = re.compile(r"[0-9a-f]{64}")
 
 
-class DamagedFile(Exception):
+class DamagedFile(Error):
     """A file does not match its blob id. The caller quarantines it under the store's lock.
 
     Attributes

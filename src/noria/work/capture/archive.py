@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from noria.primitives.errors import Error
 from noria.work.capture.buffers import Buffers
 from noria.work.guest import container
 from noria.work.guest.container import (
@@ -36,7 +37,7 @@ __all__ = [
 ]
 
 
-class ArchiveTooLarge(ValueError):
+class ArchiveTooLarge(ValueError, Error):
     """A function or call exceeds a size limit. The message gives the size and the limit."""
 
 

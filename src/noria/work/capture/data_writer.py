@@ -9,6 +9,7 @@ from functools import cached_property, lru_cache
 from types import FunctionType, MemberDescriptorType
 from typing import Any, Final
 
+from noria.primitives.errors import Error
 from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import has_added_attributes, is_standard
 from noria.work.guest.encoder import SCALARS, Encoder
@@ -25,7 +26,7 @@ MISPLACED_FUTURE: Final = (
 )
 
 
-class CyclicValue(Exception):
+class CyclicValue(Error):
     """A value contains itself."""
 
 

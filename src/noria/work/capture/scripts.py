@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
 from noria.work import extend_guest, script_guest, script_results_guest
 from noria.work.capture import archive, source_edits
@@ -46,7 +47,7 @@ _HOME: Final = "noria_script"
 _RESULTS: Final = "noria_script_results"
 
 
-class ScriptError(ValueError):
+class ScriptError(ValueError, Error):
     """A script cannot be sent. The message gives the location and a remedy."""
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any, Final
 
+from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
 from noria.work.capture.source_uses import Uses, uses_of
 from noria.work.guest.loader import ANNOTATIONS_AS_TEXT, find_code
@@ -29,7 +30,7 @@ MAX_CACHED: Final = 1 << 14
 Def = ast.FunctionDef | ast.AsyncFunctionDef
 
 
-class SourceMissing(Exception):
+class SourceMissing(Error):
     """A function's source is unavailable or does not match its code."""
 
     def __init__(self, reason: str, remedy: str) -> None:

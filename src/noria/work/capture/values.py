@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from noria.primitives.errors import Error
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.decoder import decode as _decode
 from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_DEPTH, MAX_INTEGER_BYTES, MAX_VALUES
@@ -24,6 +25,9 @@ __all__ = [
     "decode",
     "encode",
 ]
+
+# The class statement is guest code, whose text the runtime's program id covers.
+UnencodableValue.__bases__ = (ValueError, Error)
 
 
 def encode(

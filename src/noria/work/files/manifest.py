@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final, TypeAlias
 
+from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.files.paths import InvalidPath, check_paths
@@ -37,7 +38,7 @@ FOLDER_TAG: Final = b"noria/folder/1"
 _HEAD: Final = struct.Struct("<16sIB")
 
 
-class InvalidFolder(ValueError):
+class InvalidFolder(ValueError, Error):
     """A manifest or a list of entries breaks the format or one of its limits."""
 
 

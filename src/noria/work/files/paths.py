@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from noria.primitives.errors import Error
+
 PATH_BYTES_MAX: Final = 4096
 NAME_BYTES_MAX: Final = 255
 RESERVED_NAMES: Final = ("tmp", "dev")
@@ -12,7 +14,7 @@ RESERVED_NAMES: Final = ("tmp", "dev")
 SHOWN_CHARACTERS_MAX: Final = 200
 
 
-class InvalidPath(ValueError):
+class InvalidPath(ValueError, Error):
     """A path breaks a rule, alone or beside the other paths."""
 
     def __init__(self, path: bytes, reason: str) -> None:

@@ -11,6 +11,8 @@ import struct
 import time
 from typing import Final, NamedTuple
 
+from noria.primitives.errors import Error
+
 RUN: Final = 1
 """Pool: run a unit. ``number`` is the fuel limit, ``other`` 1 if the worker may ask for a fresh process;
 parts: program id, path of the module, input. For a sealed unit, a worker process gets the job key after the
@@ -82,11 +84,11 @@ class Frame(NamedTuple):
     third: bytes = b""
 
 
-class ChannelClosed(Exception):
+class ChannelClosed(Error):
     """The other process closed the channel or exited."""
 
 
-class MalformedFrame(Exception):
+class MalformedFrame(Error):
     """The other process sent an invalid message."""
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Final
 
+from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import SIGNATURE_BYTES
 from noria.work.pool import channel
@@ -20,7 +21,7 @@ CONNECT_SECONDS: Final = 10.0
 MESSAGE_BYTES_MAX: Final = 300
 
 
-class EnclaveRefused(Exception):
+class EnclaveRefused(Error):
     """An enclave refused a request. ``docs/protocol/enclave-formats.md`` lists the values of `reason`."""
 
     def __init__(self, reason: str, message: str) -> None:

@@ -18,6 +18,7 @@ from typing import IO, Final, Protocol
 
 import noria
 from noria._core import CacheFailure, InvalidProgram, SealBroken
+from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import FUEL_MAX, Hash32
 from noria.work.files.source import ChunkUnavailable, FolderSource
@@ -45,15 +46,15 @@ OnOutput = Callable[[int, bytes, int], object]
 """Receives the offset and bytes of a running unit's new output, and the fuel used before that write."""
 
 
-class ProgramMissing(ValueError):
+class ProgramMissing(ValueError, Error):
     """The module or a blob of a `ProgramSource` is missing or does not match its id."""
 
 
-class WorkerLost(Exception):
+class WorkerLost(Error):
     """A worker died, hung or failed, so its unit's outcome is unknown."""
 
 
-class ListenerFailed(Exception):
+class ListenerFailed(Error):
     """Carries an error of ``on_output``, so that the pool cannot mistake it for a timeout or a refusal."""
 
 

@@ -16,6 +16,7 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from noria._core import MachineFailure
+from noria.primitives.errors import Error
 from noria.primitives.interpreter_exit import interruptible
 from noria.primitives.types import UINT64_MAX
 from noria.work.ids import InvalidFuelLimit
@@ -35,19 +36,19 @@ ATTEMPTS: Final = 2
 STAGES_BY_INTEREST: Final = ("compiling", "instrumenting", "loading", "waiting")
 
 
-class InputTooLarge(ValueError):
+class InputTooLarge(ValueError, Error):
     """A unit's input exceeds the workers' size limit."""
 
 
-class QueueFull(RuntimeError):
+class QueueFull(RuntimeError, Error):
     """The queue is full. Retry after some units have finished."""
 
 
-class PoolClosed(RuntimeError):
+class PoolClosed(RuntimeError, Error):
     """The pool accepts no more units."""
 
 
-class PoolForked(RuntimeError):
+class PoolForked(RuntimeError, Error):
     """A forked process tried to use its parent's pool."""
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path, PosixPath
 from typing import Any, Final
 
+from noria.primitives.errors import Error
 from noria.work.capture.error_numbers import has_foreign_text
 from noria.work.capture.source_warnings import Risk
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
@@ -43,11 +44,11 @@ NO_CACHE: Final = (
 NO_FILES: Final = "a call runs in a sandbox and sees only the files that travel with it"
 
 
-class MalformedResult(ValueError):
+class MalformedResult(ValueError, Error):
     """A unit's output is not a valid result of a Python function."""
 
 
-class RemoteTraceback(Exception):
+class RemoteTraceback(Error):
     """The sandbox's traceback as text. It is the ``__cause__`` of every remote exception."""
 
     def __init__(self, text: str) -> None:
@@ -58,7 +59,7 @@ class RemoteTraceback(Exception):
         return f"\n\n{self.text}"
 
 
-class RemoteError(Exception):
+class RemoteError(Error):
     """Replaces a remote exception whose class is unknown or that would exit the process.
 
     Attributes

@@ -6,10 +6,12 @@ import errno
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.errors import Error
+
 _DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
-class RuntimeProblem(Exception):
+class RuntimeProblem(Error):
     """A runtime cannot be used or installed; base of the errors below."""
 
 

@@ -14,7 +14,6 @@ from noria.chain.work_archive import WorkArchive
 from noria.cli.mining.folder import MineFolder, SavedNetwork
 from noria.cli.mining.options import usable_cores
 from noria.cli.network.group.folder import Member, command_for, has_chain, save_member
-from noria.cli.shared.errors import BadArgument
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.genesis import origin_root
 from noria.network.transport import peer_id
@@ -26,6 +25,7 @@ from noria.node.group.messages import PEERS_MAX, Enter, Machine
 from noria.node.group.ports import listen, machine_name, start_beacon
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.node_folder import NodeFolder
+from noria.primitives.errors import BadArgument
 from noria.work.folders import compiled_folder
 from noria.work.workers import WorkerPool
 

@@ -13,7 +13,6 @@ from noria.cli.network.group.folder import find_member, has_chain, running_pid
 from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptions, ScienceOption, WaitOption
 from noria.cli.network.group.output import say
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
-from noria.cli.shared.errors import BadArgument, CommandError, bad_argument
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
 from noria.cli.shared.option_groups import with_groups
@@ -21,6 +20,7 @@ from noria.cli.shared.output import warn
 from noria.client.providers.saved_network import forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 
 app = typer.Typer()
 LINE_CHARACTERS_MAX: Final = 1_000
@@ -154,7 +154,7 @@ def invite(
     path, member = find_member(folder)
     if member is None or not (member.is_creator or has_chain(path)):
         if any(actions) or folder is not None or (saved := load_network()) is None:
-            raise CommandError(
+            raise OperationError(
                 f"{path} holds no group: name a member's folder with --dir, or run `noria network create "
                 "NAME` or `noria network join`"
             )

@@ -26,13 +26,13 @@ from noria.cli.network.group.inviting import describe
 from noria.cli.network.group.options import MemberOptions
 from noria.cli.network.group.output import Progress, say
 from noria.cli.network.group.service import NORIA
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.node.group.invitation import KEY_BYTES, GroupKeys, new_code
 from noria.node.group.inviter import POLL_SECONDS
 from noria.node.group.issued import Issued, IssuedInvitations, id_of
 from noria.node.group.lobby import Lobby
 from noria.node.group.messages import FOUNDERS_MAX, NAME
 from noria.node.programs.science import install_science
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Hash32
 from noria.work.runtimes import RuntimeProblem, installed
 
@@ -148,7 +148,7 @@ async def _gather(
     while True:
         if machines is None and select.select([sys.stdin], [], [], 0)[0]:
             if not sys.stdin.readline():
-                raise CommandError("the input ended before Enter: run this again, or pass --machines N")
+                raise OperationError("the input ended before Enter: run this again, or pass --machines N")
             machines = 1
         is_installed = has_runtime()
         if machines is None:
@@ -162,7 +162,7 @@ async def _gather(
         if machines is not None:
             progress(lobby.reason)
         if time.monotonic() > end:
-            raise CommandError(
+            raise OperationError(
                 f"still {lobby.reason} after {wait_seconds:g} s: check that the others can reach ports "
                 f"{own.member.rpc_port} and {own.member.port} of this machine, then run this command again"
             )
@@ -188,7 +188,7 @@ def _installing_runtime(log: Path) -> Iterator[Callable[[], bool]]:
         status = child.poll()
         if status:
             reason = "".join(last_lines(log, 1)).removeprefix("error: ")
-            raise CommandError(f"`noria runtime install` failed on this machine: {reason}")
+            raise OperationError(f"`noria runtime install` failed on this machine: {reason}")
         return status == 0 or _is_installed()
 
     try:

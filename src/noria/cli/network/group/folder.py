@@ -8,7 +8,6 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from noria.cli.mining.folder import GROUP_SETTINGS, NODE, PID, SETTINGS_BYTES_MAX, group_folder, write_private
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.sponsorship import Sponsor
 from noria.node.devnet.processes import read_pid_file
@@ -23,6 +22,7 @@ from noria.node.group.invitation import (
 from noria.node.group.issued import ALLOWANCE, NATIVE_ALLOWANCE
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.data_dir import SPEC_FILE
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Wei
@@ -160,7 +160,7 @@ def load_member(folder: Path) -> Member | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise CommandError(
+        raise OperationError(
             f"{folder / GROUP_SETTINGS} cannot be read ({error}): restore it, or delete only this file and "
             "repeat `noria network join`; the other files hold the keys"
         ) from None

@@ -15,7 +15,6 @@ from noria.cli.mining.folder import ACCOUNT, NODE
 from noria.cli.network.group.folder import Member, command_for, has_chain, running_pid
 from noria.cli.network.group.output import say
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import parse_seconds
@@ -30,7 +29,9 @@ from noria.node.group.ports import EVERYWHERE
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data
+from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 from noria.primitives.types import Address
 
@@ -50,7 +51,7 @@ def issue(folder: Path, member: Member, expires: str | None, allowance: str | No
     invitation = member.invitation(new_code())
     issued = IssuedInvitations(folder).add(GroupKeys(invitation.code).key, seconds, wei, note)
     if running_pid(folder) is not None:
-        with suppress(CommandError, AccountError, GroupError):
+        with suppress(OperationError, AccountError, GroupError):
             asyncio.run(_warn_of_old_node(folder, member, invitation.code))
             _warn_of_money(folder, member, wei)
     elif has_chain(folder):
@@ -109,7 +110,7 @@ def revoke(folder: Path, member: Member, named: str) -> None:
                 f"--revoke takes an invitation's line, or its id from {command_for('invite --list', folder)}"
             ) from None
         if key == member.group_keys().key:
-            raise CommandError(
+            raise OperationError(
                 "this line is from release 0.2 and cannot be revoked, but it gets no money once the group "
                 "has adopted the forks: run `noria network upgrade` on each member"
             )
@@ -117,7 +118,7 @@ def revoke(folder: Path, member: Member, named: str) -> None:
     store = IssuedInvitations(folder)
     accounts = store.accounts(name)
     if (issued := store.revoke(name)) is None:
-        raise CommandError(
+        raise OperationError(
             f"this member has no invitation {name}: see {command_for('invite --list', folder)}, or revoke it "
             "on the member that issued it"
         )

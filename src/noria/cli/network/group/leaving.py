@@ -19,7 +19,6 @@ from noria.cli.mining.registration import read_bond
 from noria.cli.network.group.folder import Member, has_chain, running_pid
 from noria.cli.network.group.output import Progress
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import wallet_folder
 from noria.client.wallet_jobs import find_jobs
@@ -28,8 +27,10 @@ from noria.execution.system_contracts import CHAIN_HUB
 from noria.oracle.hub import views as oracle
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import PrivateKey
+from noria.primitives.text import one_line
 from noria.primitives.times import format_duration
 from noria.primitives.types import NOR, Address
 
@@ -43,12 +44,12 @@ LEAVING_EPOCHS: Final = 10
 POLL_SECONDS: Final = 1.0
 
 
-class StillVoting(CommandError):
+class StillVoting(OperationError):
     """A miner could not leave the voting set. The message gives the reason."""
 
 
 def confirm_loss(folder: Path, member: Member) -> None:
-    """Raise `CommandError` unless the folder's keys control no money or the user gives it up."""
+    """Raise `OperationError` unless the folder's keys control no money or the user gives it up."""
     if not has_chain(folder) or not (stake := _at_stake(folder, member)):
         return
     remedy = f"`noria miner exit --dir {folder}` and follow its steps"
@@ -58,7 +59,7 @@ def confirm_loss(folder: Path, member: Member) -> None:
     if not sys.stdin.isatty():
         raise BadArgument(f"{text}; to give it up, add --yes")
     if not typer.confirm(one_line(f"warning: {text}. Delete the keys anyway?"), err=True):
-        raise CommandError("nothing was stopped or deleted")
+        raise OperationError("nothing was stopped or deleted")
 
 
 def _at_stake(folder: Path, member: Member) -> str:
@@ -76,7 +77,7 @@ def _at_stake(folder: Path, member: Member) -> str:
         if unpaid := int((node.call("noria_earningsByDay") or {}).get("unpaidWei", 0)):
             found.append(f"unpaid earnings of {short_amount(unpaid)}")
         status = node.call("noria_status")
-    except (AccountError, ChainAccessError, CommandError, TimeoutError) as error:
+    except (AccountError, ChainAccessError, OperationError, TimeoutError) as error:
         return f"{unknown}, which the node does not tell ({str(error) or 'no answer in time'})"
     if not found and (status["syncing"] or status["problems"]):
         return f"{unknown}, which a node with problems may not know of"
@@ -129,7 +130,7 @@ def leave_voting_set(folder: Path, member: Member) -> str:
         return "its node is stopped"
     try:
         return asyncio.run(_leave(member.url, read_account(folder)))
-    except (AccountError, ChainAccessError, CommandError) as error:
+    except (AccountError, ChainAccessError, OperationError) as error:
         raise StillVoting(str(error)) from None
 
 
@@ -150,7 +151,7 @@ async def _leave(url: str, account: PrivateKey) -> str:
         usual = format_duration(limit_seconds / 2)
         while account.address in await _voters(access):
             if time.monotonic() > end:
-                raise CommandError(f"finality still needs its votes after {format_duration(limit_seconds)}")
+                raise OperationError(f"finality still needs its votes after {format_duration(limit_seconds)}")
             progress(f"the miner votes until it has left the voting set: about {usual}")
             await asyncio.sleep(POLL_SECONDS)
     return ""

@@ -19,7 +19,6 @@ from noria.cli.mining.options import MiningOptions, usable_cores
 from noria.cli.mining.report import EventReporter
 from noria.cli.network.group.folder import STATE, Member, NodeState
 from noria.cli.network.group.using import select_own_network
-from noria.cli.shared.errors import CommandError, describe
 from noria.cli.shared.node_options import relay_settings
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
@@ -30,6 +29,8 @@ from noria.node.group.ports import listen
 from noria.node.group.reception import Reception
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.error_text import describe
+from noria.primitives.errors import OperationError
 from noria.rpc.methods.group import group_registry
 from noria.rpc.registry import Registry
 from noria.rpc.server import RpcServer
@@ -109,7 +110,7 @@ def run_member(folder: Path, member: Member, *, is_quiet: bool) -> None:
         try:
             _node(home, member, reporter, selects_network=not is_quiet).run()
         except Exception as error:
-            with suppress(CommandError):
+            with suppress(OperationError):
                 reporter.record(NodeState("error", describe(error)))
             raise
 

@@ -20,7 +20,6 @@ from noria.cli.network.group.leaving import StillVoting, confirm_loss, leave_vot
 from noria.cli.network.group.output import say
 from noria.cli.network.upgrade.advice import coming_forks, fork_problems
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import BadArgument, CommandError, one_line
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.node_access import answering_url
 from noria.cli.shared.output import warn
@@ -31,6 +30,8 @@ from noria.execution.spec.chain_spec import SpecError
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 
 
 def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
@@ -49,7 +50,7 @@ def member_status(folder: Path, member: Member, *, as_json: bool) -> None:
         try:
             found |= _ask(member.url)
             found["disk"] = disk_use(member.url)
-        except CommandError as error:
+        except OperationError as error:
             found["problems"] = [str(error)]
         if state.event != "registered":
             found["problems"].append(state.text)
@@ -93,7 +94,7 @@ def down(folder: Path, member: Member, *, remove: bool, is_named: bool, is_sure:
         absence = leave_voting_set(folder, member) if remove else ""
     except StillVoting as error:
         if not is_sure:
-            raise CommandError(
+            raise OperationError(
                 f"the miner has not left the voting set ({error}), so nothing was deleted: start the members"
                 " that are away and repeat this command, or add --yes"
             ) from None

@@ -18,12 +18,12 @@ from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.options import CORES_MAX, usable_cores
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.network.group.folder import Member
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.node_options import RelayOption, relay_settings
 from noria.cli.shared.output import warn
 from noria.enclave.machine import plan_launch
 from noria.enclave.notices import PPID_NOTICE
 from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
+from noria.primitives.errors import BadArgument
 
 WAIT_SECONDS: Final = 3_600.0
 

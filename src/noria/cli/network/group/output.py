@@ -4,7 +4,7 @@ import sys
 
 import typer
 
-from noria.cli.shared.errors import one_line
+from noria.primitives.text import one_line
 
 
 def say(text: str) -> None:

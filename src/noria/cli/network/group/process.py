@@ -32,12 +32,12 @@ from noria.cli.network.group.service import Autostart
 from noria.cli.network.group.using import admit_own_accounts, select_own_network
 from noria.cli.network.reporter_programs import with_programs
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import warn
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.primitives.errors import OperationError
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import Hash32
 
@@ -57,7 +57,9 @@ def start(folder: Path, member: Member, *, foreground: bool) -> None:
     """
     if not has_chain(folder):
         again = f"create {member.name}" if member.is_creator else "join INVITATION"
-        raise CommandError(f"{member.name} has not started here yet: run {command_for(again, folder)} again")
+        raise OperationError(
+            f"{member.name} has not started here yet: run {command_for(again, folder)} again"
+        )
     if foreground:
         from noria.cli.network.group.node import run_member
 
@@ -113,7 +115,7 @@ def stop(folder: Path) -> None:
         while running_pid(folder) is not None and time.monotonic() < end:
             time.sleep(POLL_SECONDS)
     if running_pid(folder) is not None:
-        raise CommandError(f"process {pid} survived SIGKILL: check this machine's disk")
+        raise OperationError(f"process {pid} survived SIGKILL: check this machine's disk")
 
 
 def stop_for_restart(folder: Path) -> None:
@@ -128,7 +130,9 @@ def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Membe
     if native == member.native:
         return member
     if native["native"] and not member.bond:
-        raise CommandError("--native needs a bonded miner: repeat `noria network join` with --bond --native")
+        raise OperationError(
+            "--native needs a bonded miner: repeat `noria network join` with --bond --native"
+        )
     stop_for_restart(folder)
     save_member(folder, member := replace(member, native=native))
     return member
@@ -145,7 +149,7 @@ def has_peers(folder: Path, member: Member) -> bool:
     """Return whether the node runs and is connected to its group."""
     try:
         return running_pid(folder) is not None and bool(Endpoint(member.url).call("noria_peers"))
-    except CommandError:
+    except OperationError:
         return False
 
 
@@ -199,10 +203,10 @@ def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
             is_running = running_pid(folder) is not None
             state = load_state(folder)
             if state.event == "error":
-                raise CommandError(state.text)
+                raise OperationError(state.text)
             if not is_running and (has_run or has_exited):
                 reason = "".join(last_lines(folder / OUTPUT, 1)).removeprefix("error: ") or "no message"
-                raise CommandError(f"the node has exited ({reason}): see {command_for('logs', folder)}")
+                raise OperationError(f"the node has exited ({reason}): see {command_for('logs', folder)}")
             has_run = is_running
             if state != last:
                 last = state
@@ -212,7 +216,7 @@ def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
                 return state
             # A large enclave loads for minutes, and the node limits that wait itself.
             if waited > STALL_SECONDS and state.event != "enclave":
-                raise CommandError(
+                raise OperationError(
                     f"no progress for {STALL_SECONDS:g} s ({state.text}): see {command_for('logs', folder)}"
                 )
             if state.event not in _ROUTINE and (waited > 2 or state.event not in ("alone", "peers")):

@@ -15,7 +15,7 @@ from typing import Final
 from platformdirs import user_config_path
 
 from noria.cli.mining.folder import MustStayStopped, write_private
-from noria.cli.shared.errors import CommandError
+from noria.primitives.errors import OperationError
 
 COMMAND_SECONDS: Final = 40.0
 NORIA: Final = (sys.executable, "-P", "-m", "noria.cli.main")
@@ -56,7 +56,7 @@ def register(folder: Path, name: str) -> Autostart:
         path.parent.mkdir(parents=True, exist_ok=True)
         # A proxy's address can contain a password.
         write_private(path, os.fsencode(_unit(folder, name)))
-    except (OSError, CommandError):
+    except (OSError, OperationError):
         return Autostart.NEVER
     if not _systemctl("enable", path.name):
         path.unlink()

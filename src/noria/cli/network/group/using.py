@@ -15,7 +15,6 @@ from noria.cli.job.quotes import ASKED_MAX, read_offers
 from noria.cli.mining.folder import NODE, read_account
 from noria.cli.network.group.folder import Member
 from noria.cli.network.group.output import Progress, say
-from noria.cli.shared.errors import CommandError
 from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.output import warn
 from noria.client.providers.light.access import LightAccess
@@ -33,6 +32,7 @@ from noria.node.group.issued import IssuedInvitations
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_time
 from noria.primitives.types import Wei
@@ -153,7 +153,7 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
     _save(replace(network, nodes=(url, *nodes), folder=light.url if light else ""))
     if refusal is not None:
         if not balance:
-            raise CommandError(f"{name} is saved, but your wallet is empty, and {refusal}")
+            raise OperationError(f"{name} is saved, but your wallet is empty, and {refusal}")
         warn(refusal)
     for offer in offers:
         if offer.quote is None:
@@ -185,7 +185,7 @@ async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float)
                 raise
             tries -= 1
         await asyncio.sleep(RETRY_SECONDS)
-    raise CommandError(
+    raise OperationError(
         f"{invitation.host} (port {invitation.port}) has not started the network within {wait_seconds:g} s: "
         "run this command again when it has"
     )

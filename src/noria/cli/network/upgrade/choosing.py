@@ -6,10 +6,10 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 
-from noria.cli.shared.errors import CommandError
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import MAX_TIMESTAMP_SECONDS
 from noria.execution.spec.upgrades import cancelled, missing_forks, scheduled, upgrades_of
+from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration, format_iso_time
 
 
@@ -35,7 +35,7 @@ def agreed(own: ChainSpec, others: Mapping[str, ChainSpec], default_seconds: int
 
     Raises
     ------
-    CommandError
+    OperationError
         If the schedules contradict each other. The message lists them.
     """
     specs = {"this machine": own, **others}
@@ -47,7 +47,7 @@ def agreed(own: ChainSpec, others: Mapping[str, ChainSpec], default_seconds: int
             for name, each in upgrades.items()
             if each
         )
-        raise CommandError(
+        raise OperationError(
             f"the schedules differ ({listed}): agree on one time, and pass it with --at on each machine"
         )
     spec = specs[longest]
@@ -57,10 +57,10 @@ def agreed(own: ChainSpec, others: Mapping[str, ChainSpec], default_seconds: int
 
 
 def without_coming(own: ChainSpec, newest_seconds: int) -> ChainSpec:
-    """Return the schedule for ``--cancel``, or raise `CommandError` if the last upgrade has begun."""
+    """Return the schedule for ``--cancel``, or raise `OperationError` if the last upgrade has begun."""
     upgrades = upgrades_of(own)
     if upgrades and upgrades[-1].seconds <= newest_seconds:
-        raise CommandError(
+        raise OperationError(
             f"there is nothing to cancel: the chain has blocks since {upgrades[-1]}. If the other nodes chose"
             " another time, pass that with --at"
         )

@@ -13,9 +13,9 @@ import typer
 from noria.cli.network.folder import AnyDirOption, find_folder
 from noria.cli.network.upgrade.local import upgrade_local
 from noria.cli.network.upgrade.single import upgrade_folder
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.help import examples
 from noria.node.devnet.layout import has_network
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 
 network_app = typer.Typer()
@@ -60,7 +60,7 @@ def upgrade_network(
     elif has_network(folder):
         upgrade_local(folder, seconds, cancel=cancel)
     else:
-        raise CommandError(
+        raise OperationError(
             f"found no network {'on this machine' if given is None else f'in {given}'}: pass its folder with"
             " --dir, or use `noria chain upgrade` for a single node. A machine that only sends jobs needs no"
             " upgrade"

@@ -19,12 +19,12 @@ from noria.cli.network.group.output import Progress, say
 from noria.cli.network.upgrade.choosing import agreed, outcome, with_time, without_coming
 from noria.cli.network.upgrade.members import Answer, ask_members
 from noria.cli.network.upgrade.stored import StoredChain, confirm_resync, one_at_a_time
-from noria.cli.shared.errors import BadArgument, CommandError
 from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import warn
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import missing_forks, upgrades_of
 from noria.node.group.messages import PEERS_MAX
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 
 HALTED_SECONDS: Final = 3_600
@@ -35,7 +35,7 @@ HALTED_LEAD_SECONDS: Final = 600
 def upgrade_member(folder: Path, member: Member, seconds: int | None, *, cancel: bool, is_sure: bool) -> None:
     """Change a member's schedule and leave its node running. `seconds` is the value of ``--at``."""
     if not has_chain(folder):
-        raise CommandError(f"{member.name} has not started here yet: finish `create` or `join` first")
+        raise OperationError(f"{member.name} has not started here yet: finish `create` or `join` first")
     with one_at_a_time(folder):
         chain = StoredChain(folder / NODE)
         if not missing_forks(chain.spec) and not upgrades_of(chain.spec):
@@ -66,7 +66,7 @@ def _choose(chain: StoredChain, answers: Sequence[Answer], seconds: int | None) 
         return with_time(chain.spec, chain.newest_seconds, others, seconds)
     for answer in answers:
         if answer.is_unreadable:
-            raise CommandError(f"{answer.name} {answer.problem}: install the same version of Noria on both")
+            raise OperationError(f"{answer.name} {answer.problem}: install the same version of Noria on both")
     newest = max([chain.newest_seconds, *(answer.head_seconds for answer in answers)])
     return agreed(chain.spec, others, default_seconds(newest, time.time()))
 

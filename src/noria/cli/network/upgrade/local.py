@@ -12,13 +12,13 @@ from noria.cli.network.group.output import say
 from noria.cli.network.upgrade.advice import coming_forks, fork_problems
 from noria.cli.network.upgrade.choosing import agreed, outcome, with_time, without_coming
 from noria.cli.network.upgrade.stored import StoredChain, one_at_a_time
-from noria.cli.shared.errors import BadArgument
 from noria.cli.shared.output import warn
 from noria.consensus.slots import slot_start_seconds
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.primitives.errors import BadArgument
 
 LEAD_SECONDS: Final = 60
 

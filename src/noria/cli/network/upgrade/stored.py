@@ -12,7 +12,6 @@ import typer
 
 from noria._core import Engine, StoreForeign
 from noria.chain.blocks.store import BlockStore
-from noria.cli.shared.errors import BadArgument, CommandError, one_line, writing
 from noria.client.providers.light.folder import genesis_root_of
 from noria.consensus.slots import slot_start_seconds
 from noria.execution.spec.chain_spec import ChainSpec
@@ -20,6 +19,9 @@ from noria.execution.spec.upgrades import first_difference, upgrades_of
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.disk.file_lock import try_lock
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
@@ -80,7 +82,7 @@ class StoredChain:
         node.lock()
         try:
             if node.specification(None) != self.spec:
-                raise CommandError(f"another command has changed the forks in {node.path}: try again")
+                raise OperationError(f"another command has changed the forks in {node.path}: try again")
             if not self.is_late_for(wanted):
                 try:
                     node.reschedule(wanted)
@@ -103,12 +105,12 @@ def one_at_a_time(folder: Path) -> Iterator[None]:
         file = (folder / LOCK).open("a")
     with file:
         if not try_lock(file):
-            raise CommandError(f"another upgrade of {folder} is running: wait until it ends")
+            raise OperationError(f"another upgrade of {folder} is running: wait until it ends")
         yield
 
 
 def confirm_resync(reason: str) -> None:
-    """Raise `CommandError` unless the user agrees to delete a node's blocks and states."""
+    """Raise `OperationError` unless the user agrees to delete a node's blocks and states."""
     text = (
         f"{reason}. This node must delete its blocks and states and sync again. It keeps its keys, its work"
         " and its signing record, but transactions that only it knows are lost"
@@ -116,4 +118,4 @@ def confirm_resync(reason: str) -> None:
     if not sys.stdin.isatty():
         raise BadArgument(f"{text}; to do that, add --yes")
     if not typer.confirm(one_line(f"warning: {text}. Delete the blocks?"), err=True):
-        raise CommandError("nothing was changed or deleted")
+        raise OperationError("nothing was changed or deleted")

@@ -10,7 +10,7 @@ from io import TextIOWrapper
 from typing import BinaryIO, Final
 
 from noria.cli.run.inputs.errors import LINE_BYTES_MAX, InputError
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 UTF8: Final = "utf-8"
 CHUNK_BYTES: Final = 1 << 20

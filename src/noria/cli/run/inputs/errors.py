@@ -5,17 +5,18 @@ from __future__ import annotations
 import sys
 from typing import Final
 
-from noria.cli.shared.errors import CommandError, one_line
+from noria.primitives.errors import Error, OperationError
+from noria.primitives.text import one_line
 
 LINE_BYTES_MAX: Final = 64 << 20
 """Maximum length of a line, row or element, equal to the size limit of a call's archive."""
 
 
-class InputError(CommandError):
+class InputError(OperationError):
     """The input is unreadable or ambiguous. The message gives the location and the remedy."""
 
 
-class MalformedLine(ValueError):
+class MalformedLine(ValueError, Error):
     """One line, row or element is invalid. The others are unaffected."""
 
 

@@ -31,7 +31,7 @@ from noria.cli.run.inputs.json_values import (
 from noria.cli.run.inputs.parameters import FunctionParameters
 from noria.cli.run.inputs.table_layout import LINES, TableLayout, find_layout
 from noria.cli.run.inputs.tables import Table
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 HEAD_BYTES: Final = 1 << 16
 _LINES: Final = (".jsonl", ".ndjson", ".jl")

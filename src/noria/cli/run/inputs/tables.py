@@ -27,7 +27,7 @@ from noria.cli.run.inputs.table_layout import (
     is_comment,
     read_rows,
 )
-from noria.cli.shared.errors import BadArgument
+from noria.primitives.errors import BadArgument
 
 BLOCK_ROWS: Final = 16
 """Excel omits empty trailing columns in blocks of this many rows."""

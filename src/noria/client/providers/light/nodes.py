@@ -26,6 +26,7 @@ from noria.network.rate_limit import RateLimit
 from noria.network.topics import chain_topics
 from noria.network.transport import TransportProtocol
 from noria.primitives.background import BackgroundTasks
+from noria.primitives.errors import Error
 from noria.primitives.staggered import STAGGER_SECONDS, AllFailed, first_success
 from noria.primitives.types import Hash32
 
@@ -45,7 +46,7 @@ UNSUPPORTED: Final = "it does not serve light clients: it is starting, or runs a
 _T = TypeVar("_T")
 
 
-class Unanswered(Exception):
+class Unanswered(Error):
     """One node gave no usable answer."""
 
 

@@ -15,6 +15,7 @@ from noria.market.miner.journal import MinerJournal
 from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.units import ReceiptSigner
 from noria.market.miner.upload_store import UploadStore
+from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 from noria.work.batches import Batch, build_batch
 from noria.work.blobs.errors import BlobStoreError
@@ -25,7 +26,7 @@ _PARTS: Final = msgspec.msgpack.Decoder(list[BytesPart | BlobPart])
 _log = structlog.get_logger(__name__)
 
 
-class NotArchived(Exception):
+class NotArchived(Error):
     """Archiving a batch failed, so the miner must not let blocks show its receipts."""
 
 

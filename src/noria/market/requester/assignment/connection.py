@@ -27,6 +27,7 @@ from noria.market.requester.verification.claim_checks import Claimant, InvalidCl
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
+from noria.primitives.errors import Error
 from noria.primitives.staggered import AllFailed, first_success
 from noria.work.ids import BlobId, ProgramId
 
@@ -63,7 +64,7 @@ class WorkTransport(RequestSender, Protocol):
         ...
 
 
-class MinerRefused(Exception):
+class MinerRefused(Error):
     """A miner refused a request.
 
     Attributes
@@ -77,7 +78,7 @@ class MinerRefused(Exception):
         self.name = name
 
 
-class NotReachable(Exception):
+class NotReachable(Error):
     """The miner cannot be reached now; the message gives the reason."""
 
 

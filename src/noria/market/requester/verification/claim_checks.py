@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from noria.bindings.typed_data import result_commitment
 from noria.market.messages import BatchOffer, Result
 from noria.market.requester.verification.verified_result import InclusionProof, SignedReceipt
+from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import ZERO_HASH, Address, Hash32, Signature, Wei
 from noria.work.batches import Batch, BatchError, build_batch
@@ -15,7 +16,7 @@ from noria.work.ids import BlobId, UnitId, blob_id
 from noria.work.receipts import FuelMismatch, Receipt, ReceiptError, WeightRules, check_fuel, status_of
 
 
-class InvalidClaim(Exception):
+class InvalidClaim(Error):
     """A miner sent a provably invalid message; the error text gives the reason."""
 
 

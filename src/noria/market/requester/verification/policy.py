@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import comb
 from typing import Final
 
-from noria.primitives.errors import InvalidOption
+from noria.primitives.errors import Error, InvalidOption
 
 REPLICAS_MAX: Final = 8
 LIARS: Final = 0.1
@@ -23,7 +23,7 @@ SAMPLE_MAX: Final = 0.5
 """Largest sample that `choose` picks."""
 
 
-class ConfidenceUnreachable(ValueError):
+class ConfidenceUnreachable(ValueError, Error):
     """No policy within the limits reaches the requested confidence."""
 
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from noria.native.client.image.origins import SCRIPT, Origins, Way
 from noria.native.client.image.reducers import Notes, Reduced
 from noria.native.client.imports import Text, read_quietly
+from noria.primitives.errors import Error
 
 
 class Variable(NamedTuple):
@@ -46,7 +47,7 @@ class Later:
         return self._pending.pop()()
 
 
-class Uncopyable(Exception):
+class Uncopyable(Error):
     """A variable holds something that cannot be copied. The image needs another plan."""
 
     def __init__(self, variable: Variable, reason: str) -> None:

@@ -8,12 +8,13 @@ from pickle import PickleBuffer
 from typing import Final
 
 from noria.native.kit.references import SECTION
+from noria.primitives.errors import Error
 
 LARGE_BYTES: Final = 1 << 20
 """A value of this size is a piece of its own, which miners keep while other values change."""
 
 
-class TooLarge(Exception):
+class TooLarge(Error):
     """A pickle has outgrown its room."""
 
     def __init__(self, sizes: Counter[Hashable]) -> None:
