@@ -30,8 +30,8 @@ from benchmarks.registration_gas import register_gas
 from benchmarks.report import publish
 from benchmarks.targets import Row, take_turns, target_table, verdict
 from noria import EnclaveRule, Executor, _core
-from noria.work.receipts import Status
-from noria.work.sealing import JobKey
+from noria.work.units.receipts import Status
+from noria.work.units.sealing import JobKey
 from tests.attestation.vectors import SAMPLES, sample
 
 QUOTE_TARGET: Final = 1.1

@@ -41,12 +41,12 @@ from noria.node.devnet.layout import Network, NodeEntry
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import build_batch
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, Status
 from noria.work.runtimes import install
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 KERNELS: Final = (

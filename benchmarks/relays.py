@@ -17,7 +17,7 @@ from benchmarks.several_machines import temporary_lab
 from noria.bindings.access import MinerContact
 from noria.market.requester.assignment.connection import dial_miner
 from noria.network.transport import Transport
-from noria.primitives.staggered import STAGGER_SECONDS
+from noria.primitives.concurrency.staggered import STAGGER_SECONDS
 from tests.lab.machines import Machine
 from tests.lab.punching import PORT, RAW_PORT, RELAY_IP, reserved, transport_on
 from tests.lab.wiring import Router, missing_requirement

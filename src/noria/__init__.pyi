@@ -93,10 +93,10 @@ from noria.work.capture.origins import CannotTravel as CannotTravel
 from noria.work.capture.origins import ImportNotSent as ImportNotSent
 from noria.work.capture.values import UnencodableValue as UnencodableValue
 from noria.work.pool.threads import InputTooLarge as InputTooLarge
-from noria.work.receipts import Status as Status
 from noria.work.results.decode import MalformedResult as MalformedResult
 from noria.work.results.decode import RemoteError as RemoteError
 from noria.work.results.notices import SandboxWarning as SandboxWarning
 from noria.work.runtimes.errors import RuntimeMissing as RuntimeMissing
 from noria.work.runtimes.errors import RuntimeProblem as RuntimeProblem
 from noria.work.science_patches.parts import PartNotSent as PartNotSent
+from noria.work.units.receipts import Status as Status

@@ -29,8 +29,8 @@ from noria.client.network_executor import Executor
 from noria.client.sklearn_tasks import Task, portable, stays_here
 from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
+from noria.native.bootstrap import chunks
 from noria.native.client.executor import NativeExecutor
-from noria.native.kit import chunks
 from noria.primitives.errors import Error
 from noria.work.capture.state.callers import in_this_context
 from noria.work.results.notices import SandboxWarning

@@ -34,9 +34,9 @@ from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR, Address, BlsPublicKey, BlsSignature, Hash32, Wei
-from noria.work.batches import build_batch
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, status_of
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, status_of
 from noria.work.workers import Outcome
 from tests.consensus.world import FAKE
 from tests.genesis_variant import chain_name

@@ -12,8 +12,8 @@ from noria.chain.certificate_checker import CertificateChecker, CheckState
 from noria.chain.verify_budget import VerifyBudget
 from noria.execution.spec.parameters import DEVNET
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
-from noria.work.receipts import Status
+from noria.work.units.ids import ProgramId
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.consensus.world import address, certificate_at, input_of, unit_batch
 from tests.virtual_time import run_virtually

@@ -21,7 +21,7 @@ from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.validity import Accepted, Rejected, snapshot_of
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
 from noria.primitives.types import BlsSignature, Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import Outcome
 from tests.chain.harness import (
     FakeKey,

@@ -11,9 +11,9 @@ from noria.chain.work_archive import ArchivedInputMissing, WorkArchive, archived
 from noria.consensus.votes import Checkpoint
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ZERO_HASH, Hash32
-from noria.work.batches import build_batch
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt, status_of
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt, status_of
 from tests.chain.harness import PROGRAM, address
 
 DATA_SET = bytes(range(256)) * 1_200

@@ -27,8 +27,8 @@ from noria.consensus.votes import Checkpoint, SignedVote, Vote
 from noria.consensus.voting import WouldBeSlashable
 from noria.execution.spec.parameters import DEVNET
 from noria.primitives.types import Address, BlsSignature, Hash32
-from noria.work.batches import verify_draw
-from noria.work.receipts import check_unit
+from noria.work.units.batches import verify_draw
+from noria.work.units.receipts import check_unit
 from noria.work.workers import WorkerPool
 from tests.work.modules import SPIN, place, turns
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from examples.render.build import MODULE
-from noria.work.ids import program_id
+from noria.work.units.ids import program_id
 from tests.cli.command import assert_one_line_error, noria
 from tests.work.modules import ECHO, command, name, section
 

@@ -34,14 +34,14 @@ from noria.market.messages import (
 )
 from noria.market.miner.context import MinerContext
 from noria.market.miner.contract_client import MinerContracts
-from noria.market.miner.journal import open_journal
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.service import MinerService
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.work.folders import compiled_folder
-from noria.work.receipts import WeightRules
+from noria.work.units.receipts import WeightRules
 from noria.work.workers import WorkerPool
 from tests.client.network_world import UNIT_FUEL_MAX, WorldAccess
 from tests.client.runtime import python_runtime

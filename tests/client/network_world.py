@@ -19,7 +19,7 @@ from noria.market.requester.verification.local_execution import PoolExecution
 from noria.network.peers import PeerId
 from noria.primitives.types import NOR, Address, Hash32, Wei
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import ProgramSource
 from tests.client.runtime import python_runtime
 from tests.market.requester.fakes import (

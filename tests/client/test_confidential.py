@@ -33,7 +33,7 @@ from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture, decode_result
 from noria.work.pool.channel import Channel
-from noria.work.sealing import JobKey, rounded_fuel
+from noria.work.units.sealing import JobKey, rounded_fuel
 from noria.work.workers import ProgramSource, UnitFuture
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.enclave_world import BONDED, UNBONDED, WAIT_SECONDS, confidential, enclave_world

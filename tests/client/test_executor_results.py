@@ -12,9 +12,9 @@ from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, Un
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.functions import CannotTravel, MalformedResult, RemoteError, RemoteTraceback
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.ids import blob_id
-from noria.work.receipts import RECEIPT_BYTES, Status, decode_receipt
 from noria.work.runtimes import Runtime
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import RECEIPT_BYTES, Status, decode_receipt
 from noria.work.workers import ProgramMissing
 from tests.client import tasks
 from tests.client.runtime import python_runtime

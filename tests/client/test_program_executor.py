@@ -22,7 +22,7 @@ from noria.client.wallet import Wallet
 from noria.market.messages import BLOB_BYTES_MAX, INLINE_BYTES_MAX
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.primitives.addresses import checksum_address
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.workers import InputTooLarge, InvalidProgram, ProgramSource
 from tests.client.network_world import UNIT_FUEL_MAX, World, world
 from tests.market.requester.fakes import PRICE, Behaviour, key_of

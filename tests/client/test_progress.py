@@ -18,7 +18,7 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.client.submissions import Submissions
 from noria.work.files.manifest import CHUNK_BYTES
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 from noria.work.workers import Loading
 from tests.client.runtime import python_runtime
 

@@ -22,8 +22,8 @@ from noria.market.messages import BytesPart, Unit
 from noria.market.miner.admission import check_unit
 from noria.primitives.types import FUEL_MAX
 from noria.work.capture.scripts import read_script
-from noria.work.ids import blob_id, unit_id
 from noria.work.runtimes import pinned
+from noria.work.units.ids import blob_id, unit_id
 from tests.client.network_world import executor, world
 
 pytestmark = pytest.mark.slow

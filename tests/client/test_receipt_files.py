@@ -19,9 +19,9 @@ from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import InclusionProof, SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Wei
-from noria.work.batches import build_batch
-from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.market.requester.fakes import ROOT, key_of
 
 PROGRAM = ProgramId(program_id(b"program"))

@@ -30,9 +30,9 @@ from noria.work.capture.pickled import Pickle
 from noria.work.functions import SCIENCE, capture
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, pack_raised
 from noria.work.guest.encoder import encode
-from noria.work.objects import may_return_objects, with_pickles
-from noria.work.receipts import Status
+from noria.work.preludes.objects import may_return_objects, with_pickles
 from noria.work.science_patches.intent import marks
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.client import network_world
 from tests.client import object_tasks as tasks

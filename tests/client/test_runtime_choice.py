@@ -17,7 +17,7 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.market.requester.errors import NoMachine
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.functions import CannotTravel, capture
-from noria.work.patch_code import packed_modules
+from noria.work.preludes.patch_code import packed_modules
 from noria.work.results.notices import SandboxWarning
 from noria.work.runtimes import SCIENCE, RuntimeMissing, UnknownRuntime, local, pinned
 from noria.work.workers import ProgramSource

@@ -27,7 +27,7 @@ from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.market.miner.journal import open_journal
+from noria.market.miner.storage.journal import open_journal
 from noria.market.requester.journal import JobJournal
 from noria.network.transport import peer_id
 from noria.node.config import load_config
@@ -40,8 +40,8 @@ from noria.primitives.types import Address, Hash32
 from noria.work.blobs.store import BlobStore
 from noria.work.folders import compiled_folder
 from noria.work.guest.encoder import encode
-from noria.work.ids import BlobId
 from noria.work.runtimes import installed
+from noria.work.units.ids import BlobId
 from noria.work.workers import ProgramSource, UnitFuture, WorkerPool
 from tests.compatibility.calls import VALUES
 

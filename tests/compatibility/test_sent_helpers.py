@@ -8,10 +8,10 @@ from noria.client import remote, runtime_choice
 from noria.client.calls import CALL_EACH
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.task_batches import RUN_TASK
-from noria.work import file_setup, objects, patch_code, streams
 from noria.work.capture import class_recipes, graph, libraries, pickled, recipes
 from noria.work.functions import capture
-from noria.work.results_text import results_text
+from noria.work.preludes import file_setup, objects, patch_code, streams
+from noria.work.preludes.results_text import results_text
 
 
 @pytest.mark.parametrize(

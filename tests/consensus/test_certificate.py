@@ -40,9 +40,9 @@ from noria.consensus.wire import FieldTooLong
 from noria.primitives import rlp
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import Hash32
-from noria.work.batches import Batch, build_batch
-from noria.work.ids import BlobId, blob_id, program_id
-from noria.work.receipts import Status
+from noria.work.units.batches import Batch, build_batch
+from noria.work.units.ids import BlobId, blob_id, program_id
+from noria.work.units.receipts import Status
 from tests.consensus.hostile import bytes_like, check_decoder, mutated
 from tests.consensus.world import (
     PROGRAM,

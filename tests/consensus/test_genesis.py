@@ -17,7 +17,7 @@ from noria.consensus.votes import Checkpoint
 from noria.execution.spec.genesis import origin_root, possession_message
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import program_id
+from noria.work.units.ids import program_id
 from tests.consensus.world import address, bls_key
 
 DRAFT = ChainDraft(

@@ -25,7 +25,7 @@ from noria.consensus.validity import ChainRules
 from noria.consensus.weight import SnapshotRow, take_snapshot
 from noria.consensus.wire import InvalidMessage
 from noria.primitives import rlp
-from noria.work.batches import build_batch
+from noria.work.units.batches import build_batch
 from tests.consensus.hostile import bytes_like, check_decoder
 from tests.consensus.world import (
     FAKE,

@@ -58,7 +58,7 @@ from noria.consensus.weight import (
 )
 from noria.execution.spec.genesis import origin_root, possession_message
 from noria.primitives.types import Address, BlsPublicKey, BlsSignature, Hash32
-from noria.work.ids import program_id
+from noria.work.units.ids import program_id
 from tests.consensus.contract_rules import lesser_penalty
 from tests.consensus.oracle import ORACLE
 from tests.consensus.vector_values import MINERS, NETWORKS, ROOT, SECRETS, number, word

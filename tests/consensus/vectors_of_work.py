@@ -10,7 +10,7 @@ from noria.consensus.parameters import ChainParameters
 from noria.consensus.sampling import check_chance
 from noria.consensus.state import MinerRecord
 from noria.consensus.weight import SnapshotRow, grant_at, snapshot_root, take_snapshot, window
-from noria.work.batches import build_batch
+from noria.work.units.batches import build_batch
 from tests.consensus.contract_rules import (
     block_reward,
     credit_of_batch,

@@ -35,13 +35,13 @@ from noria.primitives.types import (
     BlsSignature,
     Hash32,
 )
-from noria.work.batches import (
+from noria.work.units.batches import (
     Batch,
     BatchCommitment,
     build_batch,
 )
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.consensus.contract_rules import slashed
 from tests.genesis_variant import chain_name
 

@@ -14,8 +14,8 @@ from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import NOR
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.contracts.events import decode_court_event
 from tests.contracts.market import PINNED, REQUESTER, STRANGER, Market, event_log, key_of, made, number_of
 from tests.contracts.network import Network, Reverted, address, network_spec

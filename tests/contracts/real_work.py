@@ -6,9 +6,9 @@ from functools import cache
 from noria._core import Sandbox
 from noria.execution.spec.genesis import GenesisWork, origin_root
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import Batch, build_batch
-from noria.work.ids import BlobId, ProgramId, blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import Batch, build_batch
+from noria.work.units.ids import BlobId, ProgramId, blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.contracts.network import address, base_spec
 from tests.work.modules import SPIN, turns
 

@@ -13,7 +13,7 @@ from noria.execution import contract
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import NOR
 from noria.work.files.manifest import EMPTY_FOLDER, folder_program
-from noria.work.sealing import JobKey
+from noria.work.units.sealing import JobKey
 from tests.contracts.court import BOND, FALSE, FUEL_LIMIT, TRUE, court_spec, refused
 from tests.contracts.hostile import HOSTILE, forward, reply, with_hostile
 from tests.contracts.market import PINNED, REQUESTER

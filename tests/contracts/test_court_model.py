@@ -13,7 +13,7 @@ from noria.bindings.court.values import Answer
 from noria.bindings.market.views import read_floor_price
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import NOR
-from noria.work.ids import blob_id, unit_id
+from noria.work.units.ids import blob_id, unit_id
 from tests.cases import CASES
 from tests.contracts.court import BOND, COVER, FALSE, FIXED, FUEL_LIMIT, LIMIT, NONCE, TRUE, Court, court_spec
 from tests.contracts.market import FEE, PINNED, REQUESTER, number_of

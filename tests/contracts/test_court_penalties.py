@@ -11,7 +11,7 @@ from noria.bindings.market.views import read_eligible_price
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.contracts.conftest import both_rules
 from tests.contracts.court import (
     BOND,

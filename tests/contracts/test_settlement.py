@@ -24,7 +24,7 @@ from noria.execution.system_contracts import (
     WORK_LEDGER,
 )
 from noria.primitives.types import Hash32
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 from tests.contracts.chain import revert_reason
 from tests.contracts.conftest import before_wages, both_rules
 from tests.contracts.events import Settled

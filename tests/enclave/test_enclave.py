@@ -26,9 +26,9 @@ from noria.market.messages import endorsement_digest
 from noria.node.devnet.processes import read_pid_file, write_pid_file
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import recover_address
-from noria.work.ids import program_id
 from noria.work.runtimes import SCIENCE, pinned
-from noria.work.sealing import JobKey
+from noria.work.units.ids import program_id
+from noria.work.units.sealing import JobKey
 from tests.attestation.mock_pccs import MockPccs
 from tests.enclave.enclaves import BLOCK, crash, simulated_enclave, until
 from tests.market.miner.fake_chain import MINER, ROOT

@@ -8,8 +8,8 @@ from examples.render.build import MODULE
 from examples.render.scene import Tile, noria
 from noria._core import Sandbox
 from noria.work.functions import capture, decode_result
-from noria.work.ids import blob_id
 from noria.work.runtimes import installed
+from noria.work.units.ids import blob_id
 
 
 def main(engine: str, cache: str) -> None:

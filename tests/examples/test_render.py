@@ -15,9 +15,9 @@ from examples.render.build import MODULE, SOURCE, build
 from examples.render.render import RenderFailed, render
 from examples.render.scene import MAGIC, Picture, Tile, noria
 from noria._core import Outcome, Program, Sandbox
-from noria.work.batches import build_batch
-from noria.work.ids import program_id
-from noria.work.receipts import Receipt
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import program_id
+from noria.work.units.receipts import Receipt
 from noria.work.workers import ProgramSource, WorkerPool
 
 REPOSITORY = Path(example.__file__).resolve().parent.parent.parent

@@ -19,7 +19,7 @@ from noria.execution.events import PendingEvent
 from noria.execution.mempool.pool import RejectedTransaction
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount
 from noria.execution.system_contracts import block_start_calls
-from noria.primitives.subscriptions import Subscription
+from noria.primitives.concurrency.subscriptions import Subscription
 from noria.primitives.types import Wei
 from tests.chain.conftest import MakeChain, Wall
 from tests.chain.transfers import GWEI, SINK, authorization_transaction, transfer, tx_hash

@@ -7,7 +7,7 @@ import pytest
 
 from noria._core import Header
 from noria.execution.events import Events, HeadEvent
-from noria.primitives.subscriptions import SubscriptionClosed
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 
 
 def head_event(name: bytes) -> HeadEvent:

@@ -21,7 +21,7 @@ from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.hosting.version import Update
 from noria.node.services.market_access import FinalAccess, NodeAccess
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 from noria.work.files.manifest import Folder
 from tests.hosting.chain import OWNER, HostingChain, hosting_chain
 from tests.network.memory import MemoryNetwork

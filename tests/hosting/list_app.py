@@ -6,7 +6,7 @@ import msgspec
 
 from noria.hosting.version import CHUNK_BYTES, PROGRAM, SETTINGS, Settings
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.work.modules import const, leb, name, section
 
 HEAD = b"HTTP/1.1 200 OK\r\n\r\n"

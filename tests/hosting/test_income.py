@@ -5,12 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from noria.cli.mining.miner import _print_earnings
-from noria.cli.shared.formatting import short_amount
-from noria.market.miner.journal import open_journal
 from noria.market.miner.payment import days
 from noria.market.miner.payment.earnings import report
+from noria.market.miner.storage.journal import open_journal
 from noria.node.services import market_view
 from noria.node.services.block_income import count_blocks
+from noria.primitives.formatting import short_amount
 from tests.hosting.chain import PRICE, hosting_chain
 
 

@@ -17,8 +17,8 @@ from noria.hosting.runner import REQUEST_FUEL, Runner
 from noria.hosting.state import STATE_BYTES_MAX, state_of
 from noria.hosting.version import CHUNK_BYTES, PROGRAM, Read
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import BlobId, blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.receipts import Status
 from tests.hosting.list_app import HEAD, list_app, version_of
 
 pytestmark = pytest.mark.long

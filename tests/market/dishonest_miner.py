@@ -16,13 +16,13 @@ from typing import Any
 from noria.cli.main import main
 from noria.market.miner import self_check
 from noria.market.miner.assignment import Assignment
-from noria.market.miner.journal_records import ReceiptRecord
+from noria.market.miner.storage.journal_records import ReceiptRecord
 from noria.node.services import market
 from noria.work.capture.values import encode
-from noria.work.ids import blob_id
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.receipts import Status
 from noria.work.results.decode import decode_result
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, WorkerPool
 
 VALUE_BYTES = 9

@@ -37,7 +37,7 @@ from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.functions import capture
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from tests.client.runtime import python_runtime
 from tests.market.client_process import spin
 

@@ -21,7 +21,7 @@ from noria.node.programs.files import ProgramFiles
 from noria.oracle.panel import links
 from noria.oracle.panel.messages import GetRecord
 from noria.oracle.panel.protocol import oracle_protocol
-from noria.work.ids import program_id
+from noria.work.units.ids import program_id
 from tests.market.requester import jobs
 from tests.market.requester.fakes import PROTOCOL, ROOT, Behaviour, FakeChain, FakeMiner, key_of, truth
 from tests.market.requester.test_job import inputs, right

@@ -21,8 +21,8 @@ from noria.native.client.thread import native_config
 from noria.native.outputs import pack_output
 from noria.primitives.types import NOR
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.market.requester import fakes
 from tests.market.requester.fakes import DOMAIN, PRICE, PROTOCOL, RULES, key_of

@@ -14,7 +14,7 @@ import pytest
 from noria.native.calls import Call
 from noria.native.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
 from noria.native.outputs import split_output, spooled
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 
 @cache

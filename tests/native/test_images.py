@@ -10,9 +10,9 @@ from random import Random
 import pytest
 
 from noria import CannotTravel, NativeExecutor
+from noria.native.bootstrap.misses import MISSED
 from noria.native.client import reports
 from noria.native.client.image.reducers import cache_entries
-from noria.native.kit.misses import MISSED
 from noria.primitives.errors import InvalidOption
 from tests.native.jails import require_jail
 

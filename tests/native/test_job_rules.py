@@ -18,7 +18,7 @@ from noria.native.outputs import split_output, spooled
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR
 from noria.work.files.source import ChunkUnavailable
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.market.requester.fakes import ROOT, content_of
 from tests.native.fake_miners import (
     CHUNK,

@@ -21,7 +21,7 @@ from noria.market.miner import assignment_table, self_check
 from noria.market.miner.admission import Declined
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.payment import batching, settlement
-from noria.market.miner.upload_store import UploadStore
+from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.machine import Ended, MachineSettings, Run
 from noria.native.miner import kept, runs
@@ -30,8 +30,8 @@ from noria.native.miner.kept import KEEP_SECONDS, KeptResults
 from noria.native.outputs import pack_output
 from noria.primitives.types import FUEL_MAX
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
-from noria.work.ids import blob_id
-from noria.work.receipts import FuelMismatch, Status, check_fuel
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import FuelMismatch, Status, check_fuel
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.fake_chain import BOSS, PRICE, ROOT
 from tests.market.miner.test_units import ENDLESS_TURNS

@@ -19,12 +19,12 @@ from noria import CannotTravel
 from noria._core import MachineFailure
 from noria.native import interpreter
 from noria.native import packages as installer
+from noria.native.bootstrap.references import PACKAGE, split
 from noria.native.calls import Call
 from noria.native.client import installed
 from noria.native.client.functions import NativeFunction
 from noria.native.client.requirements import Origin
 from noria.native.client.requirements import Packages as Option
-from noria.native.kit.references import PACKAGE, split
 from noria.native.machine import Machine, MachineSettings
 from noria.native.outputs import split_output
 from noria.native.packages import Packages

@@ -30,7 +30,7 @@ from noria.work.functions import MalformedResult, RemoteError, capture
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow

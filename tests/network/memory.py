@@ -19,9 +19,9 @@ from noria.network.errors import (
 )
 from noria.network.peers import EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.network.transport import Handler, Message, Request, TransportProtocol, Validator, Verdict
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.hashes import blake3
-from noria.primitives.subscriptions import Subscription, Topic
 
 SEEN_MAX = 10_000
 

@@ -17,7 +17,7 @@ import structlog
 
 from noria.network.peers import PeerEvent
 from noria.network.transport import Message, Request, Transport, Verdict
-from noria.primitives.subscriptions import Subscription
+from noria.primitives.concurrency.subscriptions import Subscription
 from tests.network.settings import ECHO, SLOW, config, seed
 
 VERDICTS = {b"bad": Verdict.REJECT, b"skip": Verdict.IGNORE}

@@ -12,7 +12,7 @@ from typing import Any
 from noria.network.config import ProtocolSpec, TopicSpec, TransportConfig, TransportLimits
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId
 from noria.network.transport import Transport, Verdict
-from noria.primitives.subscriptions import Subscription
+from noria.primitives.concurrency.subscriptions import Subscription
 
 WAIT_SECONDS = 30.0
 """A generous timeout, even for a busy machine."""

@@ -32,7 +32,7 @@ from noria.network.errors import Refusal
 from noria.network.peers import PeerId
 from noria.network.transport import Request, Transport
 from noria.primitives.hashes import blake3
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 from tests.consensus.hostile import mutated
 from tests.network.settings import config, connected, eventually
 

@@ -44,8 +44,8 @@ from noria.network.peer_lists import (
 )
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.network.transport import Request, Transport, peer_id
+from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.rlp import encode
-from noria.primitives.subscriptions import Subscription, Topic
 from tests.consensus.hostile import bytes_like, check_decoder
 from tests.network.settings import config, eventually, seed
 from tests.virtual_time import run_virtually

@@ -19,7 +19,7 @@ from noria.network.errors import (
 )
 from noria.network.peers import EVENTS_CAPACITY, PeerEvent, PeerEventKind, PeerId
 from noria.network.transport import Request, Transport, Verdict, peer_id
-from noria.primitives.subscriptions import SubscriptionClosed, Topic
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed, Topic
 from tests.network.settings import (
     ECHO,
     config,

@@ -28,11 +28,11 @@ from noria.market.messages import (
     decode_answer,
 )
 from noria.market.miner.context import MinerContext
-from noria.market.miner.journal import open_journal
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.service import MinerService
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
@@ -59,9 +59,9 @@ from noria.node.bans import BanLogger
 from noria.node.gossip import Gossip
 from noria.node.programs.files import ProgramFiles, ProgramsMissing, fetch_programs
 from noria.node.sync.service import Sync
-from noria.primitives.background import BackgroundTasks
-from noria.work.ids import program_id
-from noria.work.receipts import Status
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.work.units.ids import program_id
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.chain.harness import PARAMETERS, Node, address
 from tests.market.miner.fake_chain import DOMAIN, MINER, RULES, FakeChain

@@ -18,17 +18,12 @@ from noria.execution import call_cache, consensus_state
 from noria.execution.mempool import admission
 from noria.market.jury import duty
 from noria.market.messages import MODELS_MAX
-from noria.market.miner import (
-    assignment,
-    assignment_table,
-    folder_store,
-    interval_set,
-    journal,
-    self_check,
-    upload_store,
-)
+from noria.market.miner import assignment, assignment_table, interval_set, self_check
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
+from noria.market.miner.storage import folders as folder_store
+from noria.market.miner.storage import journal
+from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
 from noria.network import blobs, peer_exchange
 from noria.network.config import TransportLimits
@@ -39,7 +34,7 @@ from noria.oracle.hub.views import REQUESTS_SEARCHED
 from noria.oracle.panel import inbox, links, posting, rounds, witness
 from noria.oracle.terms import SERVED_MAX, SIGNERS_MAX
 from noria.primitives import line_budget
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from tests.chain.harness import PARAMETERS
 from tests.node.any_peer import (
     GOSSIP,
@@ -54,8 +49,9 @@ MODULES: Final = (
     "noria.execution.call_cache", "noria.execution.chain", "noria.execution.inclusion_waiters",
     "noria.execution.writer", "noria.execution.events", "noria.market.miner.", "noria.market.jury.",
     "noria.network.", "noria.node.", "noria.enclave.", "noria.childchain.node.",
-    "noria.inference.models.offers", "noria.inference.models.transfer", "noria.primitives.background",
-    "noria.primitives.line_budget", "noria.primitives.subscriptions", "noria.oracle.panel.",
+    "noria.inference.models.offers", "noria.inference.models.transfer",
+    "noria.primitives.concurrency.background",
+    "noria.primitives.line_budget", "noria.primitives.concurrency.subscriptions", "noria.oracle.panel.",
 )  # fmt: skip
 LIMITS: Final = TransportLimits()
 

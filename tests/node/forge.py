@@ -55,7 +55,7 @@ from noria.network.peer_lists import encode_peers_request
 from noria.primitives import rlp
 from noria.primitives.types import Address, BlsSignature, Hash32
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 from tests.chain.harness import PARAMETERS, PROGRAM, FakeKey, address, with_payload_header
 from tests.market.miner.fake_chain import DOMAIN, SESSION
 from tests.node.networked import TOPICS

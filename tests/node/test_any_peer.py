@@ -39,7 +39,7 @@ from noria.chain import (
 from noria.network.peers import PeerEventKind
 from noria.network.transport import Verdict
 from noria.node.sync import service as sync
-from noria.primitives.background import cancel_all
+from noria.primitives.concurrency.background import cancel_all
 from tests.cases import CASES
 from tests.chain.harness import agree
 from tests.node.any_peer import (

@@ -15,7 +15,7 @@ from noria.market.requester.verification.evidence import LOCAL, Evidence
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.work.guest.container import Raised, pack_raised
-from noria.work.receipts import Receipt, Status
+from noria.work.units.receipts import Receipt, Status
 from tests.pages.scene import HOSTILE
 
 CHAIN, ACCOUNT = b"\x01" * 32, b"\x02" * 20

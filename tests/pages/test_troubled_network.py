@@ -13,7 +13,7 @@ from noria.execution.system_contracts import CHAIN_HUB
 from noria.node.devnet import creation
 from noria.node.devnet.founding import first_work
 from noria.node.devnet.processes import kill_node, start_nodes
-from noria.work.batches import build_batch
+from noria.work.units.batches import build_batch
 from tests.node.networks import PARAMETERS, wait_for
 from tests.pages.scene import assert_accessible, background, running_scene
 

@@ -23,8 +23,8 @@ from noria.oracle.hub.calls import publish_call
 from noria.oracle.sources.document import build_source
 from noria.oracle.stand_in import chosen_result
 from noria.oracle.terms import Kind
-from noria.portal.courier.account import CourierAccount, OperatorAccess
-from noria.portal.courier.service import Courier
+from noria.portal.relayer.account import CourierAccount, OperatorAccess
+from noria.portal.relayer.service import Courier
 from noria.portal.tracking import locate
 from noria.primitives.addresses import create_address
 from noria.primitives.types import NOR

@@ -12,8 +12,8 @@ from noria.childchain.hub.calls import deposit_call
 from noria.cli.child.courier import dismiss
 from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import letter_cost, request_cost
-from noria.portal.courier import service
-from noria.portal.courier.account import CourierAccount
+from noria.portal.relayer import service
+from noria.portal.relayer.account import CourierAccount
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.contracts.portal.world import BURN, REVERT

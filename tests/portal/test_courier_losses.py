@@ -8,8 +8,8 @@ from noria.bindings.portal import calls
 from noria.bindings.portal.events import Written, decode_event, topic_of
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import PORTAL
-from noria.portal.courier import advances
-from noria.portal.courier.resending import can_resend
+from noria.portal.relayer import advances
+from noria.portal.relayer.resending import can_resend
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import GWEI, NOR

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from noria.primitives.background import cancel_all, race, stop_tasks
+from noria.primitives.concurrency.background import cancel_all, race, stop_tasks
 
 
 def test_tasks_started_during_clean_up_are_cancelled_too() -> None:

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from noria.primitives.background import loop_time
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.background import loop_time
+from noria.primitives.concurrency.ticks import next_tick
 from tests.virtual_time import run_virtually
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from noria._core import BlobMissing, InvalidProgram, MachineFailure
 from noria.work.attachments import Attachment, attach, attachments
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 from tests.cases import CASES
 from tests.work.model_modules import STEPS, with_blobs
 from tests.work.modules import ECHO, name

@@ -8,12 +8,12 @@ from contextlib import closing, suppress
 import pytest
 
 from noria._core import MachineFailure, Sandbox
-from noria.work.file_setup import with_file_setup
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.output import split_output
 from noria.work.folders import compiled_folder
 from noria.work.functions import SCIENCE, STANDARD, capture, decode_result
-from noria.work.ids import blob_id
+from noria.work.preludes.file_setup import with_file_setup
+from noria.work.units.ids import blob_id
 from tests.client.runtime import python_runtime
 from tests.sandbox import file_scripts
 from tests.science.units import load

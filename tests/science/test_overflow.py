@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import LocalExecutor
-from noria.work import patch_code
 from noria.work.capture.scripts import read_script
 from noria.work.functions import SCIENCE, capture, decode_result
 from noria.work.guest.decoder import MalformedValue
+from noria.work.preludes import patch_code
 from noria.work.results.notices import SandboxWarning, without_notices
 from noria.work.science_patches import intent, memory
 from noria.work.science_patches.notices import MARK
@@ -364,7 +364,7 @@ def test_the_compiled_modules_match_their_source():
     stale = [
         name for name in names if patch_code.compiled(name) != (patch_code.FOLDER / f"{name}.z").read_bytes()
     ]
-    assert stale == [], "run: python -m noria.work.patch_code"
+    assert stale == [], "run: python -m noria.work.preludes.patch_code"
 
 
 @given(st.integers(0, 40) | st.integers(0, 2**32 - 1), st.binary(max_size=40))

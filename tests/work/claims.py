@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import UINT64_MAX, Address, Hash32
-from noria.work.ids import BlobId, UnitId
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import BlobId, UnitId
+from noria.work.units.receipts import Receipt, Status
 
 GENESIS = Hash32(b"\x11" * 32)
 MINER = Address(b"\x22" * 20)

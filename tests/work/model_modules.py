@@ -4,7 +4,7 @@ import struct
 from dataclasses import replace
 
 from noria.work.attachments import Attachment, attach
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.work.modules import LOAD, STORE, const, leb, name, place, section
 
 TOKENS, BEST, MEMORY = 1024, 1 << 16, 32 << 16

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from noria.work.ids import program_id
 from noria.work.pool.handle import ProgramSource
+from noria.work.units.ids import program_id
 
 
 def leb(number: int) -> bytes:

@@ -29,7 +29,7 @@ from noria.primitives.sum_tree import (
     path_length,
 )
 from noria.primitives.types import UINT64_MAX, Address, Hash32
-from noria.work.batches import (
+from noria.work.units.batches import (
     BATCH_BYTES_MAX,
     BATCH_RECEIPTS_MAX,
     PROOF_BYTES_MAX,
@@ -50,7 +50,7 @@ from noria.work.batches import (
     verify,
     verify_draw,
 )
-from noria.work.receipts import ReceiptError, Status, WrongWeight
+from noria.work.units.receipts import ReceiptError, Status, WrongWeight
 from tests.cases import CASES
 from tests.work.claims import claims, first_indices, fuel_lists, receipt, word
 

@@ -14,9 +14,9 @@ from noria._core import CallResult, Engine
 from noria.primitives.hashes import keccak256
 from noria.primitives.sum_tree import SumNode, encode_path, node_hash
 from noria.primitives.types import UINT64_MAX
-from noria.work.batches import BATCH_RECEIPTS_MAX, Batch, build_batch, verify
-from noria.work.ids import BlobId, ProgramId, unit_id
-from noria.work.receipts import Receipt
+from noria.work.units.batches import BATCH_RECEIPTS_MAX, Batch, build_batch, verify
+from noria.work.units.ids import BlobId, ProgramId, unit_id
+from noria.work.units.receipts import Receipt
 from tests.contracts.compiler import compiled
 from tests.work.claims import claims, hashes, receipts
 

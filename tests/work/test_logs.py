@@ -4,7 +4,7 @@ import pytest
 
 from noria import LocalExecutor
 from noria.native.jail.worker import clip
-from noria.work.logs import CUT, marked
+from noria.work.units.logs import CUT, marked
 from tests.client.runtime import python_runtime
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.primitives.types import UINT64_MAX, UINT256_MAX, Hash32
-from noria.work.ids import (
+from noria.work.units.ids import (
     BlobId,
     InvalidFuelLimit,
     InvalidId,
@@ -17,7 +17,7 @@ from noria.work.ids import (
     program_id,
     unit_id,
 )
-from noria.work.receipts import (
+from noria.work.units.receipts import (
     RECEIPT_BYTES,
     FuelMismatch,
     InvalidReceipt,

@@ -16,7 +16,7 @@ from eth_utils.crypto import keccak
 from noria.primitives.hashes import blake3
 from noria.primitives.sum_tree import SumNode, encode_path
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import (
+from noria.work.units.batches import (
     Batch,
     ReceiptProof,
     build_batch,
@@ -25,8 +25,8 @@ from noria.work.batches import (
     verify,
     verify_draw,
 )
-from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, Status, decode_receipt
+from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, Status, decode_receipt
 
 VECTORS = Path(__file__).resolve().parents[1] / "vectors" / "work"
 IDS: dict[str, Any] = json.loads((VECTORS / "receipts.json").read_text(encoding="utf-8"))

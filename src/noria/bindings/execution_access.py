@@ -35,8 +35,8 @@ from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, capped_tip, suggest
 from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
 from noria.execution.reverts import revert_reason
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.primitives.hashes import keccak256
-from noria.primitives.subscriptions import SubscriptionClosed
 from noria.primitives.types import Address, Hash32, Wei
 
 GAS_CAP: Final = 50_000_000

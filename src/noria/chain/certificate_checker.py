@@ -21,9 +21,9 @@ from noria.chain.verify_budget import VerifyBudget
 from noria.consensus.certificate import Certificate, PaidBatch
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.validity import CertificateRefuted, InputMissing, check_result
-from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, ProgramId, blob_id
+from noria.work.units.ids import BlobId, ProgramId, blob_id
 from noria.work.workers import InvalidProgram, Outcome, PoolClosed, ProgramMissing, QueueFull
 
 WAITING_MAX: Final = 1024

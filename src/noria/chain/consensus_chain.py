@@ -39,7 +39,7 @@ from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import InvalidMessage
 from noria.execution.chain import ExecutionChain
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.storage_faults import StorageFault
 from noria.primitives.types import Hash32
 

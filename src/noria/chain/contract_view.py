@@ -12,7 +12,7 @@ from noria.consensus.state import CreditEntry, MinerRecord
 from noria.consensus.votes import Checkpoint
 from noria.execution.consensus_state import CheckpointState, ConsensusState, CreditLine, MinerState
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 
 PositionsOf = Callable[[int, int], int]
 """Maps a snapshot's epoch and a bitfield of registry indices to a bitfield of that snapshot's rows."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.consensus.votes import Checkpoint
-from noria.primitives.subscriptions import Subscription, Topic
+from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.types import Hash32
 
 CAPACITY: Final = 1_024

@@ -13,9 +13,9 @@ from noria.execution.spec.genesis import GenesisWork
 from noria.execution.spec.parameters import ChainParameters
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import BATCH_RECEIPTS_MAX, Batch, build_batch
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt
+from noria.work.units.batches import BATCH_RECEIPTS_MAX, Batch, build_batch
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt
 from noria.work.workers import ProgramSource, WorkerPool
 
 

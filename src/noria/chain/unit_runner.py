@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
-from noria.work.ids import ProgramId
 from noria.work.pool.fresh_worker import compile_program, fresh_worker
+from noria.work.units.ids import ProgramId
 from noria.work.workers import Outcome, ProgramMissing, ProgramSource, WorkerPool
 
 SECOND_ENGINE: Final = "pulley"

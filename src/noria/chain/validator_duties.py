@@ -46,7 +46,7 @@ from noria.consensus.voting import (
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
 from noria.primitives.types import Address, BlsSignature, Hash32
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 BUILD_SHARE: Final = 0.3
 """Fraction of a slot during which the miner adds transactions to its block."""

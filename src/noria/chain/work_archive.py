@@ -27,9 +27,9 @@ from noria.primitives.disk.files import atomic_file, sync_folder
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
-from noria.work.batches import BATCH_BYTES_MAX, BATCH_RECEIPTS_MAX, Batch, BatchError, decode_batch
-from noria.work.ids import BlobId, ProgramId, blob_id
-from noria.work.receipts import ReceiptError, check_unit
+from noria.work.units.batches import BATCH_BYTES_MAX, BATCH_RECEIPTS_MAX, Batch, BatchError, decode_batch
+from noria.work.units.ids import BlobId, ProgramId, blob_id
+from noria.work.units.receipts import ReceiptError, check_unit
 
 PARTS_MAX: Final = 16
 """Maximum number of parts per input."""

@@ -27,9 +27,9 @@ from noria.market.requester.units import Part, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import FUEL_MAX
-from noria.work.file_setup import with_file_setup
 from noria.work.files.source import ChunkUnavailable
-from noria.work.sealing import JobKey
+from noria.work.preludes.file_setup import with_file_setup
+from noria.work.units.sealing import JobKey
 
 if TYPE_CHECKING:
     from rich.console import Console

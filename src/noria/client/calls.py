@@ -12,8 +12,8 @@ from typing import Any, Final, TypeVar
 from noria.client.dask_graphs import refuse_disk_shuffle
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
-from noria.client.maps.apart import CALL_APART, share_objects
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.isolation import CALL_ISOLATED, share_objects
 from noria.client.maps.item_state import ItemState
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
@@ -24,11 +24,11 @@ from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.patch_code import packed_modules
-from noria.work.receipts import Status
+from noria.work.preludes.patch_code import packed_modules
+from noria.work.preludes.streams import KeyWriter, may_draw
 from noria.work.results.positions import positions_finisher
 from noria.work.runtimes import SCIENCE
-from noria.work.streams import KeyWriter, may_draw
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 T = TypeVar("T")
@@ -58,7 +58,7 @@ class PreparedFunction:
     choice
         The executor's runtime and packages.
     caller
-        `CALL_EACH` or `CALL_APART`, if the function is for `group`.
+        `CALL_EACH` or `CALL_ISOLATED`, if the function is for `group`.
     streams
         The executor's random streams; None leaves each call with the random numbers of its unit.
 
@@ -82,7 +82,7 @@ class PreparedFunction:
         self.libraries = self._captured.libraries
         self.kind = kind_of(function)
         self._wrapped: CapturedFunction | None = None
-        self._is_apart = caller is CALL_APART
+        self._is_isolated = caller is CALL_ISOLATED
         if caller is not None and self.runtime != SCIENCE:
             self._wrapped = _briefly(choice.capture, function, caller)
         self._function = function
@@ -133,7 +133,7 @@ class PreparedFunction:
         return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)
 
     def group(self, calls: list[tuple[Any, ...]], fuel: int | None = None, first: int = 0) -> Call:
-        """Encode several calls as one unit. It returns what `CALL_EACH` does, or with `fuel`, `CALL_APART`.
+        """Encode several calls as one unit. It acts like `CALL_EACH`, or with `fuel` like `CALL_ISOLATED`.
 
         `first` is the position of the first call in its map.
         """
@@ -195,7 +195,7 @@ class PreparedFunction:
 
     def _group(self, calls: list[tuple[Any, ...]], fuel: int | None) -> Call:
         if (wrapped := self._wrapped) is not None and not self._is_on_science:
-            rest = () if fuel is None else (fuel, share_objects(calls)) if self._is_apart else (fuel,)
+            rest = () if fuel is None else (fuel, share_objects(calls)) if self._is_isolated else (fuel,)
             call = _briefly(wrapped.call, (calls, *rest))
             if call.runtime != SCIENCE:
                 return call

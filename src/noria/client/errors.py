@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.work.logs import marked
-from noria.work.receipts import Status
 from noria.work.results.decode import printable
+from noria.work.units.logs import marked
+from noria.work.units.receipts import Status
 
 LOG_LINES: Final = 5
 """Lines of the log that are shown with an error."""

@@ -10,10 +10,10 @@ from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.interrupts import awaited_result
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
-from noria.work.file_setup import with_file_setup
-from noria.work.logs import marked
-from noria.work.receipts import Receipt
+from noria.work.preludes.file_setup import with_file_setup
 from noria.work.results.decode import printable
+from noria.work.units.logs import marked
+from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord
 
 T = TypeVar("T")

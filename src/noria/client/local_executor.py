@@ -38,9 +38,9 @@ from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.submissions import Submissions
 from noria.primitives.types import FUEL_MAX
-from noria.work.call_setup import CallSetup, call_setup
 from noria.work.folders import compiled_folder
 from noria.work.functions import STANDARD, Arguments, Call
+from noria.work.preludes.call_setup import CallSetup, call_setup
 from noria.work.runtimes import Runtime, ensure_installed
 from noria.work.workers import PoolStats, ProgramSource, WorkerPool
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import TypeVar
 
-from noria.primitives.background import serve_in_thread
+from noria.primitives.concurrency.background import serve_in_thread
 
 _T = TypeVar("_T")
 

@@ -28,9 +28,9 @@ from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.labels import call_label, chunk_label
-from noria.client.maps.apart import CALL_APART
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import each_result
+from noria.client.maps.isolation import CALL_ISOLATED
 from noria.client.maps.mapping import Group, check_arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
@@ -44,13 +44,13 @@ from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
-from noria.work.call_setup import call_setup
 from noria.work.files.source import FolderSource
 from noria.work.functions import STANDARD
 from noria.work.functions import Arguments as CallArguments
-from noria.work.ids import ProgramId
+from noria.work.preludes.call_setup import call_setup
 from noria.work.runtimes import Runtime
-from noria.work.sealing import rounded_fuel
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import rounded_fuel
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
@@ -320,7 +320,7 @@ class Executor(futures.Executor):
         self._base.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
-        caller = CALL_APART if chunksize is None else CALL_EACH if chunksize > 1 else None
+        caller = CALL_ISOLATED if chunksize is None else CALL_EACH if chunksize > 1 else None
         items = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
         everything = [] if is_lazy else list(items)

@@ -10,8 +10,8 @@ from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.interrupts import awaited_result
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
-from noria.work.logs import marked
 from noria.work.results.decode import printable
+from noria.work.units.logs import marked
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:

@@ -39,10 +39,10 @@ from noria.market.requester.units import Part, make_part
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId, blob_id
-from noria.work.patch_code import warn_if_unpatched
-from noria.work.receipts import Status
+from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE, pinned
+from noria.work.units.ids import ProgramId, blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import InputTooLarge, Outcome, WorkerPool
 
 __all__ = ["ProgramExecutor"]

@@ -15,7 +15,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.times import format_iso_time
 from noria.primitives.types import Hash32
-from noria.work.receipts import Receipt
+from noria.work.units.receipts import Receipt
 
 _Time: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=1 << 36)]
 

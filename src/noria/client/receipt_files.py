@@ -27,10 +27,10 @@ from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.sum_tree import SumTreeError
 from noria.primitives.text import as_utf8
 from noria.primitives.types import HASH_BYTES, ZERO_HASH, Address, Hash32, Wei
-from noria.work.batches import BatchCommitment, BatchError, decode_proof, verify
 from noria.work.files.manifest import FolderId, folder_program
-from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
-from noria.work.receipts import Receipt, ReceiptError, Status, check_fuel, decode_receipt, status_of
+from noria.work.units.batches import BatchCommitment, BatchError, decode_proof, verify
+from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
+from noria.work.units.receipts import Receipt, ReceiptError, Status, check_fuel, decode_receipt, status_of
 
 FORMAT: Final = "noria/receipt/1"
 FILE_BYTES_MAX: Final = 4 << 20

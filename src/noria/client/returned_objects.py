@@ -12,8 +12,8 @@ from noria.client.remote import Remote
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.pickled import Pickle
 from noria.work.functions import Call, MalformedResult
-from noria.work.objects import may_return_objects, needs_pickles, with_pickles
-from noria.work.receipts import Status
+from noria.work.preludes.objects import may_return_objects, needs_pickles, with_pickles
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 

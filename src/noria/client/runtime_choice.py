@@ -9,10 +9,10 @@ from dataclasses import replace
 from typing import Any, Final
 
 from noria.work import package_guest
-from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.recipes import guest_function
 from noria.work.capture.state.survey import Options
 from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.runtimes import Runtime, pinned
 
 MOUNT: Final = guest_function(package_guest.mount)

@@ -15,7 +15,7 @@ from noria.client.maps.call_counter import CallCounter
 from noria.client.maps.chunks import ChunkFuture, each_result
 from noria.client.maps.mapping import Group, MapFuture, MapRun
 from noria.client.progress import ProgressBar
-from noria.primitives.interpreter_exit import interruptible
+from noria.primitives.concurrency.interpreter_exit import interruptible
 
 T = TypeVar("T")
 G = TypeVar("G", bound=tuple[int, Sized])

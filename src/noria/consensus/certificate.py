@@ -21,7 +21,7 @@ from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.sum_tree import SumTreeError
 from noria.primitives.types import HASH_BYTES, Hash32
-from noria.work.batches import (
+from noria.work.units.batches import (
     PROOF_BYTES_MAX,
     BatchCommitment,
     BatchError,
@@ -29,8 +29,8 @@ from noria.work.batches import (
     decode_proof,
     verify_draw,
 )
-from noria.work.ids import BlobId, ProgramId, blob_id
-from noria.work.receipts import ReceiptError, check_unit, check_weight
+from noria.work.units.ids import BlobId, ProgramId, blob_id
+from noria.work.units.receipts import ReceiptError, check_unit, check_weight
 
 CERTIFICATE_TAG: Final = b"noria/certificate/1"
 CHUNKS_MAX: Final = 48

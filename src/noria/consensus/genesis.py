@@ -20,7 +20,7 @@ from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.rlp import integer_to_bytes
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, Address, Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 DRAFT_TAG: Final = b"noria/draft/1"
 GENESIS_TAG: Final = b"noria/genesis/1"

@@ -7,7 +7,7 @@ from typing import Final
 
 from noria.consensus.certificate import Certificate, WrongInput
 from noria.consensus.parameters import LARGE_INPUT_BYTES_MAX, ChainParameters
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 CHUNK_BYTES_MAX: Final = 256 << 10
 

@@ -18,7 +18,7 @@ from noria.execution.spec.parameters import (
     InvalidParameters,
     mainnet_parameters,
 )
-from noria.work.receipts import WeightRules
+from noria.work.units.receipts import WeightRules
 
 __all__ = [
     "BASIS_POINTS",

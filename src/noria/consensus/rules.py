@@ -9,7 +9,7 @@ from noria.consensus.validity import ChainRules
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import SCIENCE, WAGES
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 
 def chain_genesis(spec: ChainSpec, header: Header) -> Genesis:

@@ -18,7 +18,7 @@ from noria.primitives.types import (
     BlsPublicKey,
     Hash32,
 )
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 
 
 class InvalidState(ValueError, Error):

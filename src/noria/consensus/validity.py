@@ -30,7 +30,7 @@ from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.consensus.wire import InvalidMessage
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import BlobId, ProgramId
+from noria.work.units.ids import BlobId, ProgramId
 
 
 class InvalidBlock(Error):

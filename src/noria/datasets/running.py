@@ -27,9 +27,8 @@ from noria.primitives.hashes import blake3
 from noria.primitives.json_limits import is_deep
 from noria.primitives.types import Hash32
 from noria.work import workers
+from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.scripts import ScriptError, read_script
-from noria.work.capture.source_warnings import Risk
-from noria.work.file_setup import with_file_setup
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder
 from noria.work.files.output import stdout_of
 from noria.work.files.source import FolderSource
@@ -37,10 +36,11 @@ from noria.work.folders import compiled_folder
 from noria.work.functions import CannotTravel
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import decode
-from noria.work.receipts import Status
+from noria.work.preludes.file_setup import with_file_setup
 from noria.work.results.decode import has_raised, printable
 from noria.work.results.notices import split_notices
 from noria.work.runtimes import ensure_installed
+from noria.work.units.receipts import Status
 
 _CONSTANTS: Final = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
 """JSON has no such numbers. A failure would cost the researcher a price for one empty group."""

@@ -19,7 +19,7 @@ from noria.datasets.wording import COMMAND, Wording
 from noria.primitives.hashes import blake3
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.types import Hash32
-from noria.work.capture.source_clocks import reads_date_of_records
+from noria.work.capture.analysis.clocks import reads_date_of_records
 
 SCRIPT_BYTES_MAX: Final = 1 << 20
 

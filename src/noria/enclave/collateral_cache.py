@@ -13,7 +13,7 @@ from noria.attestation.patch_levels import Shortfall, find_shortfall
 from noria.attestation.quotes import FRESH_SECONDS, Claims, InvalidQuote, verify_quote
 from noria.enclave.hosts import EnclaveHost
 from noria.primitives.backoff import Backoff
-from noria.primitives.daemon_calls import call_in_daemon
+from noria.primitives.concurrency.daemon_calls import call_in_daemon
 
 REFRESH_SECONDS: Final = 86_400
 RETRY_SECONDS: Final = (5.0, 1_800.0)

@@ -11,9 +11,9 @@ from noria.attestation.download import download_collateral
 from noria.attestation.quotes import INTEL_ROOT, TEST_ROOT
 from noria.enclave.image import Launch
 from noria.enclave.process import WorkerCommand
-from noria.work.ids import ProgramId
 from noria.work.pool.enclave_process import simulated_command
 from noria.work.runtimes import SCIENCE, pinned
+from noria.work.units.ids import ProgramId
 
 COMPILE_SECONDS: Final = 3_600.0
 """Time limit for the start of a simulated worker. Its first start on a machine compiles its runtimes."""

@@ -23,13 +23,13 @@ from noria.enclave.process import EnclaveFailed, Worker, running_worker
 from noria.market.enclaves.evidence import VerifiedEnclave
 from noria.market.messages import Attestation, endorsement_digest
 from noria.market.miner.admission import Declined
-from noria.primitives.background import BackgroundTasks
 from noria.primitives.backoff import Backoff
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import ProgramId
 from noria.work.pool.enclave_pool import EnclavePool, EnclaveRefused
-from noria.work.sealing import JobKey
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import JobKey
 from noria.work.workers import MachineFailure
 
 RENEW_SECONDS: Final = 86_400

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from noria._core import Header, Transaction
-from noria.primitives.subscriptions import Subscription, Topic
+from noria.primitives.concurrency.subscriptions import Subscription, Topic
 
 HEADS_CAPACITY = 1_024
 """Maximum head changes queued for one subscriber."""

@@ -28,11 +28,11 @@ from noria.hosting.version import InvalidVersion, Update
 from noria.network.config import Budget
 from noria.network.errors import RequestRefused, TransportBusy, TransportError
 from noria.network.rate_limit import RateLimit
-from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hashes import blake3
-from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import Address
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 FRESH_SECONDS: Final = 0.5
 """How long the chain's record and the version count as current."""

@@ -9,8 +9,8 @@ from noria.hosting.runner import App, Chunks, Ran, Runner
 from noria.hosting.state import clock_of, keyed_seed, salt_at, state_of
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import Folder
-from noria.work.ids import BlobId
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId
+from noria.work.units.receipts import Status
 
 NOTHING: Final = state_of((), b"")
 

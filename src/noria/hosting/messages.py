@@ -16,7 +16,7 @@ from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 REQUEST_BYTES_MAX: Final = 2 * MEBIBYTE + (32 << 10)
 """A visitor's HTTP request, with its headers."""

@@ -18,11 +18,11 @@ from noria.hosting.worker import APPS_KEPT, PREPARE, REQUEST_FUEL, SERVE, START,
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
-from noria.work.ids import BlobId, blob_id
 from noria.work.pool import channel
 from noria.work.pool.channel import HEADER, Frame
 from noria.work.pool.handle import WorkerSettings, start_worker
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import MEMORY_BYTES
 
 __all__ = ["REQUEST_FUEL", "START_FUEL", "STATE_BYTES_MAX", "App", "Chunks", "Ran", "Runner", "state_of"]

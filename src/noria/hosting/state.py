@@ -13,7 +13,7 @@ from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 STATE_BYTES_MAX: Final = 256 << 20
 REMOVED: Final = "noria/removed/"

@@ -23,7 +23,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import InvalidKey, PrivateKey, recover_address
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder, FolderId
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 Kind: TypeAlias = Literal["python", "wasi", "static"]
 Read: TypeAlias = Callable[[BlobId], bytes]

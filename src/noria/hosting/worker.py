@@ -12,11 +12,11 @@ from noria.hosting import version as versions
 from noria.hosting.kdf import derive
 from noria.hosting.state import KEY_BYTES, STATE_BYTES_MAX, Output, clock_of, keyed_seed
 from noria.work.files.manifest import Folder, InvalidFolder
-from noria.work.ids import blob_id
 from noria.work.pool import channel, process
 from noria.work.pool.channel import Frame
-from noria.work.receipts import Status
 from noria.work.runtimes import installed
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 
 REQUEST_FUEL: Final = 10**10
 START_FUEL: Final = 2 * 10**11

@@ -14,8 +14,8 @@ from noria.inference.engine.units import AnswerUnit
 from noria.inference.models.builtin import resolve_model
 from noria.inference.models.errors import UnknownModel
 from noria.inference.models.store import ModelStore
-from noria.work.receipts import Status
 from noria.work.runtimes import stderr_progress
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 Prompt: TypeAlias = str | Sequence[tuple[str, str]]

@@ -23,7 +23,7 @@ from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
 from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 
 T = TypeVar("T")
 
@@ -287,7 +287,7 @@ class Hello(Message, frozen=True, tag="hello"):
 class Put(Message, frozen=True, tag="put"):
     """Upload the next piece of a blob, or query the progress with empty `data`. The response is `Stored`.
 
-    `kind` is ``input`` (`blob` is a `noria.work.ids.blob_id`), ``program`` (`blob` is a `program_id`),
+    `kind` is ``input`` (`blob` is a `noria.work.units.ids.blob_id`), ``program`` (`blob` is a `program_id`),
     ``key`` (see `key_upload`) or ``folder`` (`blob` is a manifest's blob id). A folder's chunks follow its
     manifest as inputs.
     """

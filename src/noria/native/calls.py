@@ -6,9 +6,10 @@
     output = stdout length u32 ‖ stdout ‖ manifest of the new files        with status OK
            = the reason, in UTF-8                                          with any other status
 
-Lengths are little-endian. A command has no payload. That of a Python call is ``kit length u32 ‖ kit ‖ rest``:
-the kit is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns the stdout and whether the
-call has succeeded. The client thus brings its own codec, and a miner needs to know none.
+Lengths are little-endian. A command has no payload. That of a Python call is ``bootstrap length u32 ‖
+bootstrap ‖ rest``: the bootstrap is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns
+the stdout and whether the call has succeeded. The client thus brings its own codec, and a miner needs to know
+none.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from msgspec import Meta
 
 from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, NATIVE_PROGRAM, Message
 from noria.primitives.errors import Error
-from noria.work.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
+from noria.work.preludes.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX
 
 PROGRAM: Final = NATIVE_PROGRAM
 FUEL_PER_CORE_SECOND: Final = 10**10

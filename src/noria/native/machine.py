@@ -28,7 +28,7 @@ from noria.native.programs import add_programs
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 IDLE_SECONDS: Final = 60
 CLOSE_SECONDS: Final = 120
@@ -193,8 +193,8 @@ class Machine:
         """
         run = Run()
         length = 4 + int.from_bytes(payload[:4], "little")
-        kit, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
-        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, call.env, kit
+        bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
+        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, call.env, bootstrap
         with self._lock:
             if self._is_closed:
                 run.settle(MachineFailure("the machine has stopped running native calls"))
@@ -203,7 +203,7 @@ class Machine:
             if lane is None:
                 self._lanes.append(lane := _Lane(owner, kind, call))
                 thread = threading.Thread(
-                    target=self._serve, args=(lane, kit), name="noria-jail", daemon=True
+                    target=self._serve, args=(lane, bootstrap), name="noria-jail", daemon=True
                 )
                 self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
                 thread.start()
@@ -242,7 +242,7 @@ class Machine:
             self._lanes.remove(lane)
             lane.orders.put(None)
 
-    def _serve(self, lane: _Lane, kit: bytes) -> None:
+    def _serve(self, lane: _Lane, bootstrap: bytes) -> None:
         """Run a jail from its start to its end, because bubblewrap dies with the thread that starts it."""
         order = lane.orders.get()
         assert order is not None
@@ -250,7 +250,9 @@ class Machine:
         try:
             with ExitStack() as stack:
                 packages = self._packages_of(order, stack)
-                jail = Jail(self._folder / str(next(self._numbers)), self._view, order.call, packages, kit)
+                jail = Jail(
+                    self._folder / str(next(self._numbers)), self._view, order.call, packages, bootstrap
+                )
                 stack.callback(self._storage.forget, jail)
                 stack.callback(jail.close)
                 watch = Watch(jail, self._storage, order.call.memory_bytes)

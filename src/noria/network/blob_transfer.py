@@ -36,7 +36,7 @@ from noria.network.errors import RequestFailed, RequestRefused, TransportBusy
 from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
-from noria.primitives.background import race, stop_tasks
+from noria.primitives.concurrency.background import race, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES
 

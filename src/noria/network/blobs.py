@@ -22,7 +22,7 @@ from noria.network.config import ProtocolSpec
 from noria.network.errors import Refusal
 from noria.network.transport import Request
 from noria.primitives.types import HASH_BYTES
-from noria.work.ids import BLOB_TAG, PROGRAM_TAG
+from noria.work.units.ids import BLOB_TAG, PROGRAM_TAG
 
 PIECE_BYTES: Final = BLAKE3_LEAF_BYTES
 PROTOCOL: Final = ProtocolSpec("/noria/blob/1", 64, PIECE_BYTES, 20.0)

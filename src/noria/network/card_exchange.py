@@ -28,8 +28,8 @@ from noria.network.peers import PeerId, PeerInfo
 from noria.network.rate_limit import RateLimit
 from noria.network.topics import Topics
 from noria.network.transport import Message, Request, TransportProtocol, Verdict
-from noria.primitives.background import BackgroundTasks
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.types import ADDRESS_BYTES, Address
 
 FIRST: Final = Address(bytes(ADDRESS_BYTES))

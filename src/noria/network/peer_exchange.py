@@ -38,7 +38,7 @@ from noria.network.peer_lists import (
 )
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo, follow_peers, penalise
 from noria.network.transport import Request, TransportProtocol
-from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 
 USED_PER_LIST_MAX: Final = 8
 """Maximum number of peers used from one list."""

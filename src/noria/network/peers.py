@@ -8,8 +8,8 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, NewType
 
 from noria.network.errors import TransportError
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.primitives.lazy_log import LazyLogger
-from noria.primitives.subscriptions import SubscriptionClosed
 
 if TYPE_CHECKING:
     from noria.network.transport import TransportProtocol

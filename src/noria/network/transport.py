@@ -27,9 +27,9 @@ from noria.network.config import TransportConfig
 from noria.network.errors import Refusal, command_error
 from noria.network.outcomes import Outcomes, call_swarm
 from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.lazy_log import LazyLogger
-from noria.primitives.subscriptions import Subscription, Topic
 
 BATCH: Final = 256
 """Maximum number of events handled before yielding to the event loop."""

@@ -66,13 +66,13 @@ from noria.node.sync.service import STATUS_SECONDS, Sync
 from noria.node.sync.step_service import StepService
 from noria.oracle.panel.protocol import oracle_protocol
 from noria.primitives.addresses import parse_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, BlsPublicKey
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:

@@ -20,9 +20,9 @@ from noria.network.errors import TransportError
 from noria.network.peers import PeerId
 from noria.network.topics import Topics
 from noria.network.transport import Message, TransportProtocol, Validator, Verdict
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.primitives.line_budget import LineBudget
-from noria.primitives.subscriptions import SubscriptionClosed
 
 RECEIVED_MAX: Final = 32_768
 """Maximum number of received transaction hashes kept, so that the node does not republish them as its own."""

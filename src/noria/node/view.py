@@ -23,8 +23,8 @@ from noria.node.explorer.explorer import Explorer
 from noria.node.full import FullNode
 from noria.node.services import market_view
 from noria.node.sync.progress import SyncProgress, sync_progress
+from noria.primitives.concurrency.subscriptions import Subscription
 from noria.primitives.hexes import format_data
-from noria.primitives.subscriptions import Subscription
 from noria.primitives.types import Address, Hash32
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from noria.oracle.terms import TEXT_BYTES_MAX
 from noria.primitives.types import Hash32
 from noria.work.capture import values
 from noria.work.guest.container import OUTPUT_MAGIC
-from noria.work.ids import blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 OUTPUT_BYTES_MAX: Final = 4096

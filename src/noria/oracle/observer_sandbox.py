@@ -17,8 +17,8 @@ from noria.inference.models.store import ModelStore
 from noria.oracle.computations.metering import OverLimit, allowed_seconds, run_within
 from noria.primitives.errors import Error
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes import NAMES, RuntimeProblem, ensure_installed, installed, pinned
+from noria.work.units.ids import ProgramId, program_id
 from noria.work.workers import (
     CacheFailure,
     InvalidProgram,

@@ -23,7 +23,7 @@ from noria.execution.system_contracts import PORTAL
 from noria.oracle.hub import views as oracle
 from noria.portal import costs
 from noria.portal.status import Action, Stage, Status, Step, chain_name
-from noria.portal.trails import Trail, find_batch, find_entry, find_message
+from noria.portal.traces import Trace, find_batch, find_entry, find_message
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Hash32
 
@@ -51,11 +51,11 @@ async def locate(
     ChainAccessError
         If a chain is unavailable.
     """
-    trails = {
-        number: Trail(access, number, id, since.get(number, 0), (await access.head()).number)
+    traces = {
+        number: Trace(access, number, id, since.get(number, 0), (await access.head()).number)
         for number, access in chains.items()
     }
-    return await _Search(id, chains, since, trails).run()
+    return await _Search(id, chains, since, traces).run()
 
 
 class _Search:
@@ -66,28 +66,28 @@ class _Search:
         id: Hash32,
         chains: Mapping[int, ChainAccess],
         since: Mapping[int, int],
-        trails: dict[int, Trail],
+        traces: dict[int, Trace],
     ) -> None:
         self._id = id
         self._chains = chains
         self._main = chains[MAIN]
-        self._trails = trails
+        self._traces = traces
         self._first = since.get(MAIN, 0)
         self._status = Status(id=id)
         self._arrivals: list[Step] = []
 
     async def run(self) -> Status | None:
-        unread = list(self._trails.values())
+        unread = list(self._traces.values())
         while unread and not any(map(_is_beginning, self._steps())):
-            unread = [trail for trail in unread if await trail.extend()]
+            unread = [trace for trace in unread if await trace.extend()]
         # A false child can copy an id. Without its beginning, the letter that still waits comes first.
         starts = list(filter(_is_beginning, self._steps()))[:1] or self._steps()[-COPIES_MAX:]
         if not (found := [await self._follow(start) for start in starts]):
             return None
         status = max(found, key=lambda each: (each.stage in _WAITING, each.stage != Stage.OUT_OF_SIGHT))
-        return replace(status, trail=self._trail(status.letter))
+        return replace(status, trail=self._trace(status.letter))
 
-    def _trail(self, letter: Letter | None) -> tuple[Step, ...]:
+    def _trace(self, letter: Letter | None) -> tuple[Step, ...]:
         """Return the steps of this letter in their order. Those of a resent copy follow the original's."""
         steps = sorted(self._steps(), key=lambda step: _ORDER.index(type(step.event)))
         if letter is None:
@@ -105,7 +105,7 @@ class _Search:
 
     def _original(self, letter: Letter) -> Letter | None:
         """Return the answer of which this letter is a resent copy."""
-        written = (step.event.letter for step in self._trails[MAIN].steps if isinstance(step.event, Written))
+        written = (step.event.letter for step in self._traces[MAIN].steps if isinstance(step.event, Written))
         return next((each for each in written if each.gas and each.without_callback == letter), None)
 
     async def _follow(self, start: Step) -> Status:
@@ -121,7 +121,7 @@ class _Search:
         return await self._without_beginning(start)
 
     def _steps(self) -> list[Step]:
-        return [step for trail in self._trails.values() for step in trail.steps] + self._arrivals
+        return [step for trace in self._traces.values() for step in trace.steps] + self._arrivals
 
     def _note(self, **facts: Any) -> None:
         self._status = replace(self._status, **facts)
@@ -132,16 +132,16 @@ class _Search:
     # ------------------------------------------------------------ requests
 
     async def _request(self, home: int) -> Status:
-        trail = self._trails.get(home)
-        asked = trail and await trail.find(Asked)
+        trace = self._traces.get(home)
+        asked = trace and await trace.find(Asked)
         relay = await views.read_relay(self._main, self._id) if home else None
         hub_id = relay.hub_id if relay else None if home else int.from_bytes(self._id)
         self._note(home=home, request=asked and asked[0], hub_id=hub_id)
         if relay:
-            await self._trails[MAIN].find(Relayed)
-        if home and trail:
+            await self._traces[MAIN].find(Relayed)
+        if home and trace:
             if (opened := await views.read_request(self._chains[home], self._id)) is None:
-                return await self._closed(home, trail)
+                return await self._closed(home, trace)
             # The clock of an idle child stands still.
             now = max([(await self._chains[chain].head()).timestamp for chain in (MAIN, home)])
             self._note(expires=opened.time + EXPIRY_SECONDS, can_expire=now >= opened.time + EXPIRY_SECONDS)
@@ -155,7 +155,7 @@ class _Search:
             if not await oracle.read_valid_panels(self._main):
                 return self._at(Stage.NO_PANEL, f"no panel is valid; {end}")
             return self._at(Stage.WITH_PANEL, f"the panel has it; without an answer, {end}")
-        if (written := await self._trails[MAIN].find(Written)) is None:
+        if (written := await self._traces[MAIN].find(Written)) is None:
             return self._at(Stage.OUT_OF_SIGHT, f"the result {_REMOVED}")
         return await self._letter(written[0].letter, written[1])
 
@@ -186,13 +186,13 @@ class _Search:
             return self._at(Stage.NO_OPERATOR, f"child {child} has no operator to relay it", Action.RELAY)
         return self._at(Stage.NOT_RELAYED, "no courier has relayed it to the main chain yet", Action.RELAY)
 
-    async def _closed(self, child: int, trail: Trail) -> Status:
-        if (closed := await trail.find(Closed)) is None:
+    async def _closed(self, child: int, trace: Trace) -> Status:
+        if (closed := await trace.find(Closed)) is None:
             reason = f"child {child} has no such open request: its block was replaced, or its end {_REMOVED}"
             return self._at(Stage.OUT_OF_SIGHT, reason)
         # Of an answer and its resent copy, only the one that the child has tried counts.
-        tried = {step.event.hash for step in trail.steps if isinstance(step.event, Delivered)}
-        writer = trail if closed[0].expired else self._trails[MAIN]
+        tried = {step.event.hash for step in trace.steps if isinstance(step.event, Delivered)}
+        writer = trace if closed[0].expired else self._traces[MAIN]
         written = await writer.find(Written, lambda event: event.hash in tried)
         self._note(closed=closed[0])
         if written is None:
@@ -220,8 +220,8 @@ class _Search:
         return self._at(Stage.OUT_OF_SIGHT, f"only child {home} has the letter's content", chain=home)
 
     async def _arrival(self, letter_hash: Hash32, child: int | None = None) -> int | None:
-        trail = Trail(self._main, MAIN, letter_hash, self._first, (await self._main.head()).number)
-        found = await trail.find(Arrived, lambda event: child in (None, event.child))
+        trace = Trace(self._main, MAIN, letter_hash, self._first, (await self._main.head()).number)
+        found = await trace.find(Arrived, lambda event: child in (None, event.child))
         self._arrivals += [found[1]] if found and found[1] not in self._arrivals else []
         return found and found[0].child
 
@@ -249,7 +249,7 @@ class _Search:
             return await self._checked(
                 letter, self._at(Stage.NOT_FORWARDED, reason, Action.FORWARD, value=value)
             )
-        forwarded = await self._trails[MAIN].find(Forwarded, lambda event: event.hash == letter.hash)
+        forwarded = await self._traces[MAIN].find(Forwarded, lambda event: event.hash == letter.hash)
         return await self._inbox(letter, forwarded and forwarded[1])
 
     async def _checked(self, letter: Letter, status: Status) -> Status:
@@ -326,15 +326,15 @@ class _Search:
     async def _delivery(self, letter: Letter) -> Status:
         """Describe a letter that is on its target chain."""
         chain = letter.target
-        trail = self._trails[letter.target]
+        trace = self._traces[letter.target]
         state = (await views.read_status(self._chains[chain], letter.source, letter.hash)).state
         self._note(chain=chain)
         if state <= LetterState.WAITING:
             reason = f"it has arrived on {chain_name(chain)}, and waits for a transaction that delivers it"
             return self._at(Stage.ARRIVED, reason, Action.DELIVER)
         is_done = state == LetterState.DONE
-        await trail.find(Delivered, lambda event: event.hash == letter.hash and event.success == is_done)
-        if letter.answer and (closed := await trail.find(Closed)):
+        await trace.find(Delivered, lambda event: event.hash == letter.hash and event.success == is_done)
+        if letter.answer and (closed := await trace.find(Closed)):
             self._note(closed=closed[0], expires=None, can_expire=False)
         if not is_done and self._original(letter):
             reason = (

@@ -12,8 +12,8 @@ import structlog
 
 from noria._core import Transaction
 from noria.execution.events import HeadEvent, PendingEvent
-from noria.primitives.background import stop_tasks
-from noria.primitives.subscriptions import Subscription, SubscriptionClosed
+from noria.primitives.concurrency.background import stop_tasks
+from noria.primitives.concurrency.subscriptions import Subscription, SubscriptionClosed
 
 if TYPE_CHECKING:
     from noria.execution.chain import ExecutionChain

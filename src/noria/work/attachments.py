@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from noria import _core
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 SECTION: Final = "noria.blobs"
 

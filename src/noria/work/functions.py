@@ -23,8 +23,9 @@ from typing import Any, Final, TypeVar
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work import state_guest
-from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture import archive
+from noria.work.capture.analysis.edits import PASSES_POSITIONS
+from noria.work.capture.analysis.positions import SOURCES
 from noria.work.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, DataTooLarge
 from noria.work.capture.data_warnings import warn_of_data, warn_of_moments
 from noria.work.capture.data_writer import CyclicValue, shared_within
@@ -38,15 +39,14 @@ from noria.work.capture.origins import (
     target_packages,
 )
 from noria.work.capture.pickled import SentCode, code_of
-from noria.work.capture.source_edits import PASSES_POSITIONS
-from noria.work.capture.source_positions import SOURCES
 from noria.work.capture.state.library_state import CHANGES_LIBRARY
 from noria.work.capture.state.sending import unsent_of
 from noria.work.capture.state.survey import GUEST, NO_OPTIONS, Options
 from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.patch_code import patch_steps
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
+from noria.work.preludes.patch_code import patch_steps
 from noria.work.results.decode import MalformedResult, RemoteError, RemoteTraceback, decode_result
 from noria.work.results.misses import NOTHING_UNSENT, Unsent
 from noria.work.results.notices import SandboxWarning
@@ -100,7 +100,7 @@ class Call:
     code: SentCode = NO_CODE
     """The functions and classes that a returned pickle may refer to."""
     has_pickles: bool = False
-    """Whether the unit pickles the objects that it cannot encode. See `noria.work.objects`."""
+    """Whether the unit pickles the objects that it cannot encode. See `noria.work.preludes.objects`."""
     tables: Mapping[str, type] = field(default_factory=dict)
     """The user's subclasses of pandas' tables, for `decode_result`."""
     unsent: Unsent = NOTHING_UNSENT

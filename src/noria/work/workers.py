@@ -43,7 +43,7 @@ from noria.work.pool.threads import (
     QueueFull,
 )
 from noria.work.pool.unit_future import UnitFuture, UnitRecord
-from noria.work.sealing import JobKey
+from noria.work.units.sealing import JobKey
 
 __all__ = [
     "CacheFailure",

@@ -20,7 +20,7 @@ from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.node.storage.data_dir import save_spec
-from noria.portal.courier.account import courier_key
+from noria.portal.relayer.account import courier_key
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR

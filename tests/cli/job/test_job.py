@@ -22,8 +22,8 @@ from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, ZERO_HASH, Hash32, Wei
-from noria.work.ids import BlobId, ProgramId, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import BlobId, ProgramId, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria_here
 from tests.node.networks import make_quick_network
 from tests.work.modules import ECHO

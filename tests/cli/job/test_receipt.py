@@ -12,8 +12,8 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32, Wei
 from noria.work.files.manifest import EMPTY_FOLDER, FolderId, folder_program
-from noria.work.ids import ProgramId, blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import ProgramId, blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.cli.command import assert_one_line_error, noria
 
 pytestmark = pytest.mark.slow

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.cli.mining.report import EventReporter, MinerSnapshot, changes
-from noria.cli.shared.formatting import count_of, per_core_hour, short_amount
 from noria.market.miner.payment.earnings import AssignmentEarnings, Totals
 from noria.primitives.amounts import parse_amount
+from noria.primitives.formatting import count_of, per_core_hour, short_amount
 from noria.primitives.types import NOR, Wei
 
 ASSIGNMENT = AssignmentEarnings(

@@ -17,8 +17,8 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.work.attachments import attach, attachments
 from noria.work.folders import compiled_folder
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.tiny_model import install_tiny
 from tests.work.model_modules import STEPS, TOKENS, steps, with_blobs

@@ -16,7 +16,7 @@ from noria.native.client.result import NativeResult
 from noria.native.outputs import pack_output
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import EMPTY_FOLDER
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
 
 TEXTS = ["Zoë's scene.blend", "$(id); {} *", "007", "007"]

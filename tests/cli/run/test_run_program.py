@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.work.ids import blob_id, program_id, unit_id
+from noria.work.units.ids import blob_id, program_id, unit_id
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria
 from tests.cli.terminal import on_a_terminal
 from tests.work.modules import BOMB, ECHO, ENDLESS, FLOOD, NOTHING, SPIN, TRAP, command, large, turns

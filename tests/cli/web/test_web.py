@@ -27,8 +27,8 @@ from noria.market.requester.unit_listing import UnitListing
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
 from noria.rpc.http.server import CannotListen
 from noria.rpc.methods import registry_for
-from noria.work.ids import blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from tests.market.requester.test_journal import create, signed
 from tests.pages.journals import result_of, writer_for
 from tests.rpc.conftest import RpcFailure, Ws

@@ -18,7 +18,7 @@ from noria.client.disputes import after_job, consent
 from noria.client.providers import network_access
 from noria.client.providers.light.folder import genesis_root_of
 from noria.client.providers.local_network import NoNode
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.disputes.world import CHARGED, LIAR, WALLET
 from tests.client.runtime import python_runtime

@@ -11,7 +11,7 @@ from noria.client.providers.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
 from noria.market.requester.verification.evidence import LOCAL, Evidence
 from noria.primitives.types import NOR
-from noria.work.ids import blob_id, unit_id
+from noria.work.units.ids import blob_id, unit_id
 from tests.contracts.court import FALSE, FUEL_LIMIT, TRUE
 from tests.contracts.market import PINNED, REQUESTER, key_of
 from tests.contracts.network import address

@@ -24,7 +24,7 @@ from noria.client.maps.chunks import ChunkSizer
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.verification.verified_result import Rerun
 from noria.work.files.output import split_output
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.client.network_world import executor, world
 from tests.client.runtime import python_runtime

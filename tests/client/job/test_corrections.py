@@ -19,8 +19,8 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 from noria.work.capture.values import encode
 from noria.work.guest.container import OUTPUT_MAGIC
-from noria.work.ids import program_id
 from noria.work.results.decode import decode_result
+from noria.work.units.ids import program_id
 from noria.work.workers import ProgramSource
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.client.network_world import executor, world

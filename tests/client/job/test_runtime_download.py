@@ -18,8 +18,8 @@ from noria.network.blobs import PROTOCOL, BlobServer
 from noria.network.config import TransportConfig
 from noria.network.transport import Transport
 from noria.node.programs.files import ProgramFiles
-from noria.work.ids import program_id
 from noria.work.runtimes import DownloadFailed
+from noria.work.units.ids import program_id
 
 ROOT = bytes(32)
 MODULE = bytes(range(256)) * 3_000

@@ -17,7 +17,7 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.market.messages import PARTS_MAX
 from noria.market.requester import input_hash
 from noria.market.requester.units import WorkUnit
-from noria.work.ids import BLOB_TAG, blob_id
+from noria.work.units.ids import BLOB_TAG, blob_id
 
 SIZES = (0, 1, 1, 2000, 2000, LEAF - len(BLOB_TAG), LEAF, LEAF, 2 * LEAF + 1)
 PIECES = [random.Random(seed).randbytes(size) for seed, size in enumerate(SIZES)]

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from noria.client.maps.apart import share_objects
 from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.isolation import share_objects
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour
 

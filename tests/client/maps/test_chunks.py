@@ -19,7 +19,7 @@ from noria.client.maps.chunks import (
 )
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 Calls = list[tuple[Any, ...]]
 

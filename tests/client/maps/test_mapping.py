@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from noria.client.futures import CallFuture
 from noria.client.maps.mapping import MapRun, check_arguments
 from noria.primitives.types import ZERO_HASH
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import ProgramSource
 
 PROGRAM = ProgramSource(ProgramId(ZERO_HASH), Path("nowhere"))

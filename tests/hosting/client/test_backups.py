@@ -13,7 +13,7 @@ from noria.hosting.client.owner import _signed_by_all
 from noria.hosting.client.packing import pack
 from noria.hosting.heads import Certificate, Head, Roots
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, STRANGER, miner_key
 
 LEADER, SECOND, THIRD = HOSTS = [miner_key(number) for number in range(3)]

@@ -12,7 +12,7 @@ from noria.hosting.version import Update
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 OWNER, STRANGER, *KEYS = (PrivateKey(bytes([number]) * 32) for number in range(1, 6))
 HOSTS = tuple(key.address for key in KEYS)

@@ -15,7 +15,7 @@ from noria.hosting.hub import calls, views
 from noria.hosting.version import CHUNK_BYTES
 from noria.network.errors import RequestRefused
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER
 from tests.hosting.cluster import QUICK, hosting_cluster
 from tests.hosting.list_app import GET, HEAD, list_app, post

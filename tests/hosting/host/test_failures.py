@@ -15,7 +15,7 @@ from noria.hosting.host import service
 from noria.hosting.hub import calls, views
 from noria.hosting.version import Update
 from noria.network.errors import RequestRefused, TransportError
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.hashes import blake3
 from tests.hosting.chain import OWNER
 from tests.hosting.cluster import QUICK, hosting_cluster

@@ -14,7 +14,7 @@ from noria.hosting.hub import calls, money, views
 from noria.hosting.version import Update
 from noria.network.errors import Refusal, RequestRefused
 from noria.network.transport import Request
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, PRICE, STRANGER
 from tests.hosting.cluster import hosting_cluster
 from tests.hosting.list_app import GET, HEAD, list_app, post, version_of

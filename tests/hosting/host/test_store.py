@@ -10,7 +10,7 @@ from noria.hosting.host import store as stores
 from noria.hosting.host.meter import Meter
 from noria.hosting.host.store import AppStore
 from noria.hosting.hub.money import DAY
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.hosting.list_app import list_app
 
 WRITER = """

@@ -14,7 +14,7 @@ from noria.inference.engine.program import model_program
 from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.models.store import InstalledModel
 from noria.work.attachments import attachments
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 from tests.inference.engine.vocabularies import blob_of
 
 

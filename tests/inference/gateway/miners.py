@@ -6,7 +6,7 @@ from noria._core import ModelContext, Sandbox
 from noria.inference.engine.formats import RECORD, VERDICT, Kind, decode_input, encode_input
 from noria.primitives.hashes import blake3
 from noria.work.folders import compiled_folder
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from noria.work.workers import MachineFailure, Outcome
 
 

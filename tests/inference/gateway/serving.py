@@ -14,7 +14,7 @@ from noria.inference.gateway.standing_job import StandingJob
 from noria.market.requester.errors import NoMiners
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import NOR
 from noria.rpc.config import RpcConfig
 from noria.rpc.http.server import HttpServer

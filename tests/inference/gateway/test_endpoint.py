@@ -11,7 +11,7 @@ from noria.inference.gateway import app, gateway, standing_job
 from noria.inference.gateway.settings import CheckerKind
 from noria.market.requester.errors import JobClosed
 from noria.primitives.types import NOR
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.inference.gateway.miners import hanging
 from tests.inference.gateway.serving import MESSAGES, QUESTION, TOKENS, answer_of, read
 from tests.inference.streaming.world import PRICE, until

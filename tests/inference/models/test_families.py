@@ -13,7 +13,7 @@ from noria.inference.models.errors import ModelProblem
 from noria.inference.models.importer import import_model, read_source
 from noria.inference.models.rotary import LlamaScaling
 from noria.inference.models.source import Settings
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.gguf_copy import read_tensors, write_gguf
 from tests.model_families import CONFIGS, tokens_of, write_family, write_weights
 

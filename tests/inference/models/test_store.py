@@ -14,7 +14,7 @@ from noria.inference.engine.program import model_program
 from noria.inference.models import errors, machine
 from noria.inference.models.importer import import_model
 from noria.inference.models.store import ModelStore, is_intact
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.tiny_model import install_tiny, write_folder
 
 KILLED_INSTALL = """

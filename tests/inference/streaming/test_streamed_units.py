@@ -20,8 +20,8 @@ from noria.market.miner import streams
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.unit_scheduler import UnitScheduler
 from noria.market.requester.errors import BudgetSpent, JobClosed, MinerLost, NoMiners, UnitCancelled
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Status
 from tests.contracts.network import SMALL, with_wages
 from tests.inference.streaming.world import PRICE, ask, new_answer, until
 from tests.node.bounds import BOUNDS, containers

@@ -27,11 +27,11 @@ from noria.inference.streaming.unit_stream import StreamOrder
 from noria.market.messages import decode_answer, decode_request, encode_message
 from noria.market.miner.context import MinerContext
 from noria.market.miner.contract_client import MinerContracts
-from noria.market.miner.journal import open_journal
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.service import MinerService
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
@@ -43,7 +43,7 @@ from noria.network.config import TransportConfig
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
-from noria.work.receipts import WeightRules
+from noria.work.units.receipts import WeightRules
 from tests.contracts.market import REQUESTER, Market, key_of, market_spec
 from tests.market.chains import EngineAccess
 

@@ -9,7 +9,7 @@ from noria.market.jury.duty import JuryDuty
 from noria.market.jury.engines import NoAnswer
 from noria.market.miner.pause import Pause
 from noria.node.services.jury import JuryService
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 
 class InProcessEngines:

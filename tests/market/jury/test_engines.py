@@ -14,8 +14,8 @@ from noria.market.jury import engines
 from noria.market.jury.engines import FIRST, SECOND, NoAnswer, WorkerEngines
 from noria.node.config import NodeConfig
 from noria.node.services import jury
-from noria.work.ids import blob_id, program_id
 from noria.work.pool.fresh_worker import compile_program, fresh_worker
+from noria.work.units.ids import blob_id, program_id
 from tests.work.modules import ECHO, ENDLESS, TRAP, place
 
 pytestmark = pytest.mark.slow

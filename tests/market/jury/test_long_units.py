@@ -13,7 +13,7 @@ from noria.market.jury import engines
 from noria.node.group.genesis import PARAMETERS
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.client import tasks
 from tests.client.runtime import python_runtime
 from tests.contracts.court import Court, court_spec

@@ -20,8 +20,8 @@ from noria.market.miner.pause import Pause
 from noria.node.services.market_access import NodeAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.chain.harness import PROGRAM, address, agree, fast_network, heads, running
 from tests.market.jury.machines import InProcessEngines, juror
 from tests.virtual_time import run_virtually

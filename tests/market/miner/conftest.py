@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import ProgramSource, WorkerPool
 from tests.market.miner.fake_chain import FakeChain
 from tests.market.miner.world import Miner, a_miner, programs

@@ -22,7 +22,7 @@ from noria.market.miner.terms import HeldVoucher
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32, Signature, Wei
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 
 MINER = PrivateKey(keccak256(b"miner"))
 BOSS = PrivateKey(keccak256(b"requester"))

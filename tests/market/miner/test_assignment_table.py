@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from noria.market.miner import assignment_table
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from tests.market.miner.fake_chain import PRICE
 from tests.market.miner.world import Miner, Requester, declined
 from tests.work.modules import turns

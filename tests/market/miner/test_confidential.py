@@ -14,8 +14,8 @@ import pytest
 from noria.bindings.typed_data import details_hash, terms_hash
 from noria.market.messages import CONFIDENTIAL_DETAILS, KEY_MISSING, Attest, Unit, key_upload
 from noria.market.miner.confidential import KEYS_MAX
-from noria.work.ids import ProgramId
-from noria.work.sealing import JobKey, run_signer
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import JobKey, run_signer
 from tests.enclave.enclaves import crash, simulated_enclave
 from tests.market.miner.fake_chain import MINER, ROOT
 from tests.market.miner.world import FUEL, Miner, Requester, declined

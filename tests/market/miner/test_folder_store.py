@@ -16,13 +16,14 @@ from typing import Any
 import pytest
 
 from noria.market.messages import Put, Stored, missing_chunks
-from noria.market.miner import folder_store, upload_store
 from noria.market.miner.admission import Declined
-from noria.market.miner.folder_store import HeldFolder
-from noria.market.miner.upload_store import UploadStore
+from noria.market.miner.storage import folders as folder_store
+from noria.market.miner.storage import uploads as upload_store
+from noria.market.miner.storage.folders import HeldFolder
+from noria.market.miner.storage.uploads import UploadStore
 from noria.work.blobs.store import BlobStore
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, Entry, Folder
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 from tests.market.miner.world import declined
 from tests.work.files.folders import INVALID
 

@@ -18,9 +18,9 @@ from noria.primitives.hashes import blake3
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, folder_program
 from noria.work.files.output import split_output
 from noria.work.files.source import FolderSource
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.receipts import Status
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Status
 from tests.market.miner.fake_chain import PRICE
 from tests.market.miner.payment.test_settlement import all_paid, offered
 from tests.market.miner.test_confidential import hired

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from noria.market.miner.output_store import OutputStore
+from noria.market.miner.storage.outputs import OutputStore
 from noria.work.blobs.store import BlobStore
-from noria.work.ids import BlobId, ProgramId, blob_id, program_id
+from noria.work.units.ids import BlobId, ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
 from tests.market.miner.test_units import COPIES, ENOUGH, LONG, LONG_TURNS, copying
 from tests.market.miner.world import a_miner

@@ -32,7 +32,7 @@ from noria.market.miner.assignment import INLINE_QUEUED_MAX, WINDOW
 from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.primitives.types import Address
-from noria.work.ids import ProgramId, blob_id
+from noria.work.units.ids import ProgramId, blob_id
 from tests.market.miner.fake_chain import MINER, PRICE
 from tests.market.miner.world import PROTOCOL, STRANGER, Miner, Requester, declined
 from tests.work.modules import turns

@@ -19,7 +19,6 @@ from noria.market.miner import interval_set
 from noria.market.miner.abandoned import WAIT_FACTOR, AbandonedUnits
 from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.interval_set import IntervalSet, TooScattered, decode_interval_set
-from noria.market.miner.journal_records import AssignmentRecord
 from noria.market.miner.payment.batching import (
     APPROVAL_WAIT_BLOCKS,
     COMMIT_GAS,
@@ -31,12 +30,13 @@ from noria.market.miner.payment.batching import (
     next_action,
     pay_gas,
 )
+from noria.market.miner.storage.journal_records import AssignmentRecord
 from noria.market.miner.terms import agreement_hash
 from noria.market.miner.units import FinishedUnit, OrderedUnit, ReceiptSigner
 from noria.primitives.types import Address, Hash32, Wei
-from noria.work.batches import BATCH_RECEIPTS_MAX, build_batch
-from noria.work.ids import BlobId, ProgramId, UnitId, blob_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import BATCH_RECEIPTS_MAX, build_batch
+from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id
+from noria.work.units.receipts import Receipt, Status
 from noria.work.workers import ProgramSource, UnitFuture
 from tests.market.miner.fake_chain import MINER, ROOT
 from tests.market.miner.world import WEIGHT

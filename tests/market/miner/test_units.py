@@ -11,11 +11,12 @@ import pytest
 
 from noria.bindings.typed_data import result_commitment
 from noria.market.messages import INLINE_BYTES_MAX, PIECE_BYTES_MAX, BlobPart
-from noria.market.miner import request_handler, unit_scheduler, upload_store
+from noria.market.miner import request_handler, unit_scheduler
 from noria.market.miner.assignment import Assignment
+from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
-from noria.work.ids import ProgramId, blob_id, program_id
-from noria.work.receipts import Status
+from noria.work.units.ids import ProgramId, blob_id, program_id
+from noria.work.units.receipts import Status
 from noria.work.workers import WorkerPool
 from tests.market.miner.fake_chain import MINER, PRICE, ROOT
 from tests.market.miner.world import Miner, Requester, a_miner, declined

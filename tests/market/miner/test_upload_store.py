@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from noria.market.messages import Put
-from noria.market.miner import upload_store as module
 from noria.market.miner.admission import Declined
-from noria.market.miner.upload_store import UploadStore
-from noria.work.ids import blob_id
+from noria.market.miner.storage import uploads as module
+from noria.market.miner.storage.uploads import UploadStore
+from noria.work.units.ids import blob_id
 
 FIRST, SECOND = 1, 2
 

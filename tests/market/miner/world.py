@@ -42,22 +42,22 @@ from noria.market.messages import (
 from noria.market.miner.admission import Declined
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.context import MinerContext
-from noria.market.miner.journal import MinerJournal, open_journal
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.service import MinerService
+from noria.market.miner.storage.journal import MinerJournal, open_journal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.keys import PrivateKey, recover_address
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import folder_program
-from noria.work.ids import BlobId, ProgramId, unit_id
-from noria.work.receipts import Receipt, Status, WeightRules
+from noria.work.units.ids import BlobId, ProgramId, unit_id
+from noria.work.units.receipts import Receipt, Status, WeightRules
 from noria.work.workers import ProgramSource, WorkerPool
 from tests.market.miner.fake_chain import DOMAIN, MINER, PRICE, RULES, SESSION, FakeChain
 from tests.network.memory import MemoryNetwork

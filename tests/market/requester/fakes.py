@@ -53,11 +53,11 @@ from noria.network.peers import PeerId, PeerInfo
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, ZERO_ADDRESS, ZERO_HASH, Address, Hash32, Wei
-from noria.work.batches import build_batch
 from noria.work.files.manifest import Folder, folder_program
 from noria.work.files.source import FolderSource
-from noria.work.ids import ProgramId, blob_id, program_id, unit_id
-from noria.work.receipts import Receipt, Status, WeightRules
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
+from noria.work.units.receipts import Receipt, Status, WeightRules
 from noria.work.workers import Outcome
 from tests.work.files.folders import raw_output
 

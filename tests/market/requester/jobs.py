@@ -17,7 +17,7 @@ from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.primitives.types import NOR, Wei
 from noria.work.files.source import FolderSource
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from tests.market.requester.fakes import (
     DOMAIN,
     PRICE,

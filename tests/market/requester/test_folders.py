@@ -26,7 +26,7 @@ from noria.market.requester.verification.cover import CourtLimits
 from noria.network.errors import RequestRefused
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, folder_program
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import blob_id, unit_id
+from noria.work.units.ids import blob_id, unit_id
 from tests.market.requester.fakes import (
     HEAVY_FUEL,
     PROGRAM,

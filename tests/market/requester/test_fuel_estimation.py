@@ -2,7 +2,7 @@
 
 from noria.market.requester.fuel_estimation import KINDS_MAX, FuelEstimates
 from noria.market.requester.units import WorkUnit, make_part
-from noria.work.ids import program_id
+from noria.work.units.ids import program_id
 
 LIMIT, LONG = 1_000, 100_000
 

@@ -10,7 +10,7 @@ from noria.bindings.sending import TransactionOverdue
 from noria.market.requester.errors import JobNotOpened, OpeningOverdue
 from noria.market.requester.job_contract import JobContract, JobPlan, slots_to_wait
 from noria.primitives.types import NOR, Address, Wei
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from tests.market.requester.fakes import PRICE, PROGRAM, key_of
 
 PLAN = JobPlan(

@@ -16,8 +16,8 @@ from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ZERO_HASH, Hash32, Signature, Wei
-from noria.work.ids import BlobId, UnitId
-from noria.work.receipts import RECEIPT_BYTES, Receipt, Status, decode_receipt
+from noria.work.units.ids import BlobId, UnitId
+from noria.work.units.receipts import RECEIPT_BYTES, Receipt, Status, decode_receipt
 from tests.market.requester.fakes import ROOT, key_of
 from tests.market.requester.jobs import adopt
 

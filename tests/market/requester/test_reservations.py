@@ -10,7 +10,7 @@ from noria.bindings.access import InsufficientFunds
 from noria.market.requester.errors import BudgetSpent, NotFunded
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.journal import JobJournal, JournalError
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 from tests.market.requester.fakes import (
     PRICE,

@@ -18,8 +18,8 @@ from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ZERO_HASH, Signature, Wei
-from noria.work.ids import blob_id
-from noria.work.receipts import Receipt
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Receipt
 from tests.market.requester.fakes import ROOT, TrackedUnit, TruthfulRuns, key_of, truth
 
 

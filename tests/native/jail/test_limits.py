@@ -8,7 +8,7 @@ import pytest
 from noria._core import MachineFailure
 from noria.native.calls import Call
 from noria.native.jail import exchange, watch
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow

@@ -18,9 +18,9 @@ from noria.native.jail.process import JailBroken
 from noria.native.outputs import pack_output, split_output, spooled
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, FILES_MAX, Entry, Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import blob_id
-from noria.work.receipts import Status
 from noria.work.results.decode import MalformedResult
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow

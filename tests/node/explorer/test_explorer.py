@@ -16,8 +16,8 @@ from noria.bindings.market.events import OPENED_TOPIC
 from noria.childchain.hub.periods import answer_end
 from noria.execution.consensus_state import ConsensusState
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, MINER_REGISTRY
-from noria.market.miner.journal import open_journal
 from noria.market.miner.payment.days import DaySums
+from noria.market.miner.storage.journal import open_journal
 from noria.node.explorer import children, enclaves, events, explorer, feeds, jobs, miners
 from noria.node.explorer import reader as reading
 from noria.node.explorer.machine import Machine

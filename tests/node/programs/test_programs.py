@@ -16,9 +16,9 @@ from noria.network.transport import Request, Transport
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.programs.files import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
-from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes.errors import RuntimeMissing
 from noria.work.runtimes.local import installed
+from noria.work.units.ids import ProgramId, program_id
 from tests.chain.harness import PROGRAM, Network
 from tests.network.settings import config, connected, eventually
 from tests.work.modules import SPIN

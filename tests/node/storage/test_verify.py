@@ -27,7 +27,7 @@ from noria.node.storage.verify import (
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.types import BlsSignature, Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import Outcome
 from tests.chain.harness import Network, claims_another_output, key
 from tests.virtual_time import run_virtually

@@ -34,7 +34,7 @@ from noria.node.services.market import job_weight_rules
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.verify import VerificationFailed, verify_chain
 from noria.node.sync import input_transfer
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.chain import harness
 from tests.chain.harness import PARAMETERS, FakeKey, Network, address, agree, chain_of, claims_another_output
 from tests.node.networked import TOPICS, Networked, NetworkedNode, blamed

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from noria.oracle.computations.units import function_record
 from noria.oracle.sources.document import InvalidSource, build_source, parse_published, parse_source
 from noria.oracle.terms import InvalidTerms, Kind, SourceTerms
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.oracle.computations.making import FIT, PRICE, function, module
 from tests.work.modules import ECHO, command
 

@@ -19,7 +19,7 @@ from noria.oracle.panel.guard import KEEP_SECONDS, SigningGuard, UnsafeToSign
 from noria.oracle.panel.records import ROW_BYTES, RecordStore
 from noria.oracle.panel.storage import ReporterStorageError
 from noria.primitives.keys import PrivateKey
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.cases import CASES
 
 KEY = PrivateKey(b"k" * 32)

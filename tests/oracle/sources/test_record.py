@@ -15,8 +15,8 @@ from noria.oracle.observer import replay
 from noria.oracle.record import PROGRAM, RECORD_BYTES_MAX, InvalidRecord, Record, decode_record
 from noria.work.capture import archive
 from noria.work.functions import capture
-from noria.work.ids import blob_id
-from noria.work.results_text import stripped
+from noria.work.preludes.results_text import stripped
+from noria.work.units.ids import blob_id
 from tests.cases import CASES
 from tests.oracle.sources.making import NOW, mutations, observed, with_function, with_paths
 

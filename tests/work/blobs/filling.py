@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from noria.work.blobs.store import BlobStore
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 
 class Clock:

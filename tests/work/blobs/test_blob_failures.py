@@ -21,7 +21,7 @@ from noria.work.blobs.errors import (
     UnsafeFolder,
 )
 from noria.work.blobs.store import BLOCK_BYTES, BlobStore, BlobUsage
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.cases import CASES
 from tests.work.blobs.filling import Clock, file_of, files, fill
 

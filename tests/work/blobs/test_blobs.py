@@ -18,7 +18,7 @@ from noria.work.blobs.errors import (
 )
 from noria.work.blobs.files import QUARANTINED_MAX
 from noria.work.blobs.store import BLOCK_BYTES, BlobStore, BlobUsage
-from noria.work.ids import BlobId, InvalidId, blob_id
+from noria.work.units.ids import BlobId, InvalidId, blob_id
 from tests.work.blobs.filling import Clock, damage, file_of, fill
 
 # ---------------------------------------------------------------- storage

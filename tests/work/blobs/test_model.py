@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from noria.work.blobs.errors import BlobCorrupt, BlobMissing, BlobPinned, QuotaExceeded
 from noria.work.blobs.store import BLOCK_BYTES, BlobStore, BlobUsage
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 from tests.cases import CASES
 
 QUOTA_BLOCKS = 6

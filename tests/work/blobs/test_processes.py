@@ -11,7 +11,7 @@ import pytest
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobMissing
 from noria.work.blobs.store import BLOCK_BYTES, BlobStore
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 Process = subprocess.Popen[str]

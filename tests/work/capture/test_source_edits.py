@@ -18,8 +18,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from noria.work.capture.analysis.edits import SHARED, edited
 from noria.work.capture.scripts import read_script
-from noria.work.capture.source_edits import SHARED, edited
 from noria.work.functions import SCIENCE, capture, decode_result
 from noria.work.results.notices import SandboxWarning
 from noria.work.science_patches.intent import marks

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from noria.work.ids import blob_id, unit_id
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Channel, Frame
 from noria.work.pool.enclave_pool import EnclavePool, EnclaveRefused
 from noria.work.pool.enclave_process import listening_port, simulated_command
-from noria.work.sealing import JobKey
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.sealing import JobKey
 from tests.work.modules import LOAD, READ, STORE, command, const
 
 MINER, CHAIN, BLOCK = b"m" * 20, b"c" * 32, b"b" * 32

@@ -11,9 +11,15 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, InvalidFolder
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Status
-from noria.work.sealing import SEALED_FOLDER_BYTES_MAX, JobKey, SealBroken, rounded_fuel, sealed_folder_bytes
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Status
+from noria.work.units.sealing import (
+    SEALED_FOLDER_BYTES_MAX,
+    JobKey,
+    SealBroken,
+    rounded_fuel,
+    sealed_folder_bytes,
+)
 from noria.work.workers import WorkerPool
 from tests.cases import CASES
 from tests.work.enclave import reference

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from noria._core import FUEL_MAX, hpke_open, hpke_public, hpke_seal
 from noria.attestation.identities import report_data
 from noria.market.messages import BLOB_BYTES_MAX
-from noria.work import sealing
-from noria.work.ids import blob_id
-from noria.work.sealing import JobKey, SealBroken, rounded_fuel, run_signer, sealed_part_bytes
+from noria.work.units import sealing
+from noria.work.units.ids import blob_id
+from noria.work.units.sealing import JobKey, SealBroken, rounded_fuel, run_signer, sealed_part_bytes
 from tests.cases import CASES
 from tests.work.enclave import reference
 from tests.work.enclave.host import BLOCK, CHAIN, FUEL, JOB, MINER, script

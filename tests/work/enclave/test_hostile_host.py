@@ -9,7 +9,7 @@ import pytest
 
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import HEADER, Frame
-from noria.work.sealing import JobKey
+from noria.work.units.sealing import JobKey
 from tests.cases import CASES
 from tests.work.enclave import reference
 from tests.work.enclave.host import BLOCK, CHAIN, FUEL, JOB, MINER, PATIENCE, receive, refused, script, sealed

@@ -15,8 +15,8 @@ from noria.market import messages as market
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Channel, Frame
 from noria.work.pool.enclave_pool import EnclavePool
-from noria.work.receipts import Status
-from noria.work.sealing import DATA_BYTES_MAX, JobKey, SealBroken, rounded_fuel
+from noria.work.units.receipts import Status
+from noria.work.units.sealing import DATA_BYTES_MAX, JobKey, SealBroken, rounded_fuel
 from noria.work.workers import MachineFailure, UnitFuture, WorkerPool
 from tests.work.enclave.host import BLOCK, CHAIN, FUEL, JOB, MINER, PATIENCE, receive, refused, script, sealed
 from tests.work.modules import ECHO, place

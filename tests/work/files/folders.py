@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 SMALL_CHUNK = 4096
 

@@ -12,7 +12,7 @@ from noria.work.files.manifest import (
     InvalidFolder,
     folder_program,
 )
-from noria.work.ids import blob_id, program_id
+from noria.work.units.ids import blob_id, program_id
 from tests.work.files.folders import INVALID, VALID, damaged, manifests, raw_entry, raw_manifest
 
 ONE, TWO = blob_id(b"1"), blob_id(b"2")

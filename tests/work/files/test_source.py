@@ -10,7 +10,7 @@ import pytest
 from noria import MachineFailure
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 from tests.work.files.folders import source_of
 
 CONTENT = b"a" * 4096 + b"end"

@@ -14,10 +14,10 @@ from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.folders import compiled_folder
 from noria.work.functions import capture, decode_result
-from noria.work.ids import blob_id, unit_id
 from noria.work.pool import channel
 from noria.work.pool.channel import Channel, Frame
-from noria.work.sealing import JobKey
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.sealing import JobKey
 from noria.work.workers import Outcome, ProgramSource, UnitFuture, WorkerPool
 from tests.client.runtime import python_runtime
 from tests.work.files.folders import source_of

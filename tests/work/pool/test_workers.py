@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from noria.work.ids import InvalidFuelLimit, ProgramId, program_id
 from noria.work.pool import handle
 from noria.work.pool import process as worker_process
 from noria.work.pool.channel import PART_BYTES_MAX, RUN, Channel, Frame
-from noria.work.receipts import Status
+from noria.work.units.ids import InvalidFuelLimit, ProgramId, program_id
+from noria.work.units.receipts import Status
 from noria.work.workers import (
     ENGINES,
     CacheFailure,

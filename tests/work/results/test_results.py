@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from noria.work.functions import capture
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
+from noria.work.preludes.results_text import SOURCE, results_text, stripped
 from noria.work.results.parts import EXTENDED, decode_any
-from noria.work.results_text import SOURCE, results_text, stripped
 from tests.work.guest_process import Guest
 
 BERLIN = zoneinfo.ZoneInfo("Europe/Berlin")
@@ -49,7 +49,9 @@ class Guarded:
 
 def test_the_packed_text_is_that_of_the_file() -> None:
     packed = ast.parse(zlib.decompress(results_text()))
-    assert ast.dump(packed) == ast.dump(stripped(SOURCE.read_text("utf-8"))), "run noria.work.results_text"
+    assert ast.dump(packed) == ast.dump(stripped(SOURCE.read_text("utf-8"))), (
+        "run noria.work.preludes.results_text"
+    )
 
 
 def test_instances_with_slots_come_back(guest: Guest) -> None:

@@ -18,16 +18,16 @@ import pytest
 from dateutil import parser
 
 from noria import LocalExecutor
-from noria.work.capture.error_numbers import exposes_errno
+from noria.work.capture.analysis.error_numbers import exposes_errno
 from noria.work.capture.origins import blame
 from noria.work.capture.scripts import read_script
 from noria.work.functions import CannotTravel, capture, decode_result
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
+from noria.work.preludes.results_text import results_text
+from noria.work.preludes.streams import may_draw
 from noria.work.results.notices import SandboxWarning
 from noria.work.results.parts import EXTENDED, decode_any
-from noria.work.results_text import results_text
-from noria.work.streams import may_draw
 from tests.client.runtime import python_runtime
 from tests.science.units import load
 

@@ -18,7 +18,6 @@ import pytest
 from noria._core import BLAKE3_LEAF_BYTES, Sandbox
 from noria.primitives.disk.files import sha256_of
 from noria.work.folders import compiled_folder
-from noria.work.ids import PROGRAM_TAG, program_id
 from noria.work.runtimes import (
     NAMES,
     SCIENCE,
@@ -45,6 +44,7 @@ from noria.work.runtimes import local as installing
 from noria.work.runtimes.catalogue import guest_hash
 from noria.work.runtimes.download import bundled_pip, download, pip_command
 from noria.work.runtimes.snapshot import build
+from noria.work.units.ids import PROGRAM_TAG, program_id
 from tests.work.modules import ECHO
 
 PYTHON = pinned("python")

@@ -9,7 +9,6 @@ from dataclasses import replace
 
 import pytest
 
-from noria.work.ids import program_id
 from noria.work.runtimes import (
     BadRuntimeFile,
     RuntimeMissing,
@@ -20,6 +19,7 @@ from noria.work.runtimes import (
     pinned,
     transfer,
 )
+from noria.work.units.ids import program_id
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.work.modules import ECHO
 

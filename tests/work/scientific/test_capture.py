@@ -17,7 +17,7 @@ from noria.work.capture.archive import ArchiveTooLarge, MalformedArchive, parse
 from noria.work.capture.scripts import read_script
 from noria.work.capture.values import UnencodableValue
 from noria.work.functions import CannotTravel, LibraryVersionDiffers, capture
-from noria.work.patch_code import packed_modules
+from noria.work.preludes.patch_code import packed_modules
 
 LARGE = np.arange(20_001.0)
 TOO_LARGE = np.broadcast_to(0.0, 9_000_000)

@@ -10,7 +10,7 @@ from noria.execution.contract import Court
 from noria.execution.system_contracts import COURT as COURT
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
-from noria.work.receipts import Receipt
+from noria.work.units.receipts import Receipt
 
 ANSWER_TAG: Final = b"noria/answer/1"
 

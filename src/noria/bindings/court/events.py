@@ -8,7 +8,7 @@ from typing import Final, get_args
 from noria.bindings.access import EventLog
 from noria.execution.contract import Court
 from noria.primitives.types import Address, Wei
-from noria.work.ids import BlobId, ProgramId, UnitId
+from noria.work.units.ids import BlobId, ProgramId, UnitId
 
 
 @dataclass(frozen=True, slots=True)

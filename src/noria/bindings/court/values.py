@@ -7,8 +7,8 @@ from enum import IntEnum
 from typing import Final, Self
 
 from noria.primitives.types import Address, Hash32, Wei
-from noria.work.ids import BlobId, ProgramId, UnitId
-from noria.work.receipts import Receipt, Status
+from noria.work.units.ids import BlobId, ProgramId, UnitId
+from noria.work.units.receipts import Receipt, Status
 
 SEATS: Final = 127
 MAJORITY: Final = 64

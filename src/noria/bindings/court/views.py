@@ -17,8 +17,8 @@ from noria.bindings.market.views import UndecodableReturnData
 from noria.execution.contract import Court
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import Address, Hash32, Wei
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Status
 
 _RETURNED_BYTES_MAX: Final = 32 * (2 + 4 * SEATS)
 _INVALID: Final = "the node sent an invalid answer of Court: use another node"

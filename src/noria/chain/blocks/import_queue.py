@@ -17,7 +17,7 @@ from typing import Final
 from noria.consensus.blocks import Block
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 BLOCKS_MAX: Final = 512
 BYTES_MAX: Final = 64 << 20

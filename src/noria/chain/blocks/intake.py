@@ -33,7 +33,7 @@ from noria.consensus.validity import (
     Postponed,
     Rejected,
 )
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.types import Address, Hash32
 
 INVALID_MAX: Final = 4096

@@ -20,7 +20,7 @@ from noria.consensus.votes import Checkpoint
 from noria.primitives.disk.databases import BUSY_SECONDS, open_database, run_script, transaction
 from noria.primitives.disk.storage_faults import StorageFault, database_files, is_damaged, may_pass, remedy
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 SCHEMA: Final = 1
 PRUNED_SCHEMA: Final = 2

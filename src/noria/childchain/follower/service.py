@@ -19,7 +19,7 @@ from noria.childchain.follower.duties import LEAVER_DUTIES, OPERATOR_DUTIES, WAT
 from noria.childchain.hub.periods import Deadline, answer_end
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import Fault
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 
 __all__ = ["LEAVER_DUTIES", "OPERATOR_DUTIES", "WATCHER_DUTIES", "Duty", "Follower"]
 

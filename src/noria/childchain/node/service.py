@@ -29,7 +29,7 @@ from noria.childchain.replica.capacity import REPEAT_SECONDS
 from noria.childchain.replica.chain import Replica
 from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
-from noria.primitives.background import race
+from noria.primitives.concurrency.background import race
 from noria.primitives.keys import PrivateKey
 
 POLL_SECONDS: Final = 0.5

@@ -42,7 +42,7 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 INSTALL_SECONDS: Final = 180
 RENT_PER_USE_MAX: Final = 1_000

@@ -15,8 +15,8 @@ from noria.childchain.hub.views import has_portal
 from noria.childchain.node.service import ChildNode
 from noria.childchain.replica.chain import Replica
 from noria.execution.chain import TRANSFER_GAS
-from noria.portal.courier.account import WITHDRAWAL_MIN_WEI, CourierAccount, courier_key
-from noria.portal.courier.service import Courier
+from noria.portal.relayer.account import WITHDRAWAL_MIN_WEI, CourierAccount, courier_key
+from noria.portal.relayer.service import Courier
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.keys import PrivateKey

@@ -29,10 +29,10 @@ from noria.cli.child.node_options import FIRST_PORT, Serving
 from noria.cli.shared.version import client_version
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
-from noria.portal.courier.service import Courier
+from noria.portal.relayer.service import Courier
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
-from noria.primitives.background import race
+from noria.primitives.concurrency.background import race
 from noria.primitives.error_text import describe
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import format_duration

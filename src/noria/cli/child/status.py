@@ -26,7 +26,6 @@ from noria.childchain.hub.views import read_child, read_count
 from noria.childchain.replica.chain import Replica
 from noria.cli.child.session import message_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
 from noria.cli.shared.output import note, show
@@ -38,6 +37,7 @@ from noria.portal.status import Debt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import short_amount
 from noria.primitives.text import one_line
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address, Hash32

@@ -11,7 +11,6 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
@@ -29,6 +28,7 @@ from noria.datasets.owner.access_log import (
 from noria.datasets.readable import indented, visible
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, bad_argument
+from noria.primitives.formatting import count_of
 
 app = typer.Typer()
 

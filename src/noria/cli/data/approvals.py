@@ -18,7 +18,6 @@ from noria.cli.data.owner_options import (
     open_folder,
     published,
 )
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, address_option, connected
 from noria.cli.shared.option_groups import with_groups
@@ -41,6 +40,7 @@ from noria.datasets.trials.runs import Trials
 from noria.market.enclaves.rule import protection_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
+from noria.primitives.formatting import count_of
 from noria.primitives.text import mask_unprintable
 
 AccountsOption = Annotated[

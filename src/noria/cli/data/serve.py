@@ -27,7 +27,7 @@ from noria.datasets.owner.service import Service
 from noria.datasets.running import Enclaves, NoEnclaveYet, Outcome, run_script
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.node.logs import configure_logging
-from noria.primitives.daemon_calls import call_in_daemon
+from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line

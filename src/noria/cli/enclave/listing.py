@@ -12,7 +12,6 @@ import typer
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.cli.job.confidential import rule_option
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
 from noria.client.job.setup import Connected
@@ -26,6 +25,7 @@ from noria.market.requester.confidential.enclave_search import (
     EnclaveSearch,
 )
 from noria.primitives.addresses import checksum_address
+from noria.primitives.formatting import count_of
 from noria.primitives.text import one_line
 from noria.work.runtimes import SCIENCE, pinned
 

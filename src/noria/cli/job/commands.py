@@ -34,12 +34,12 @@ from noria.cli.job.store import (
     node_of,
     opened_journal,
 )
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
 from noria.client.providers.local_network import NoNode
 from noria.market.requester.journal import DELETED, StoredJob
 from noria.market.requester.status import Reason, confidentiality
+from noria.primitives.formatting import short_amount
 from noria.work.results.decode import printable
 
 app = typer.Typer()

@@ -24,7 +24,7 @@ from noria.primitives.error_text import describe
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Hash32
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 SEARCHED_CASES: Final = 256
 _NUMBER: Final = re.compile(r"[0-9]{1,7}")

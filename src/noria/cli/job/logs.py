@@ -17,8 +17,8 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Signature
-from noria.work.receipts import ReceiptError, decode_receipt
 from noria.work.results.decode import printable
+from noria.work.units.receipts import ReceiptError, decode_receipt
 
 app = typer.Typer()
 UnitOption = Annotated[

@@ -11,15 +11,15 @@ from noria.cli.run.display import ProgressDisplay
 from noria.cli.run.folder import UnitFolder
 from noria.cli.run.map import MapRunner
 from noria.cli.run.script import CallResult, decode_outcome, result_record
-from noria.cli.shared.formatting import count_of
 from noria.client.job.handle import JobHandle
 from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 from noria.market.requester.status import progress_note
 from noria.primitives.addresses import checksum_address
+from noria.primitives.formatting import count_of
 from noria.work.capture.scripts import ScriptFunction
-from noria.work.ids import UnitId, unit_id
+from noria.work.units.ids import UnitId, unit_id
 
 IN_FLIGHT_MAX: Final = 512
 """Most calls queued or running at once."""

@@ -13,7 +13,6 @@ import typer
 from noria.bindings.market.views import read_floor_price
 from noria.cli.job.quotes import Offer, read_offers
 from noria.cli.run.program import read_module
-from noria.cli.shared.formatting import FUEL_PER_CORE_SECOND
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import (
     DeveloperOption,
@@ -28,9 +27,10 @@ from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.errors import BadArgument
+from noria.primitives.formatting import FUEL_PER_CORE_SECOND
 from noria.primitives.types import Address
-from noria.work.ids import program_id
 from noria.work.results.decode import printable
+from noria.work.units.ids import program_id
 
 EXAMPLES: Final = examples(
     "noria price",

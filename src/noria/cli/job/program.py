@@ -34,7 +34,7 @@ from noria.market.requester.errors import JobError, NoAgreement, NoMachine, Unit
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.text import one_line
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 IN_FLIGHT_MAX: Final = 64
 """Most inputs queued or running at once."""

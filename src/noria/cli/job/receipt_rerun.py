@@ -13,9 +13,9 @@ from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_PROGRAM
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.work.ids import blob_id
 from noria.work.pool.handle import model_seconds
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 

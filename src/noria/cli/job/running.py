@@ -22,7 +22,6 @@ from noria.cli.run.inputs.reading import InputFormat
 from noria.cli.run.map import MapRunner, map_lines
 from noria.cli.run.tasks import plan_tasks
 from noria.cli.shared.errors import show_warning
-from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.paid_chain import name_chain
 from noria.client.base_executor import FUEL_LIMIT_LONG
 from noria.client.job.handle import JobHandle
@@ -44,6 +43,7 @@ from noria.market.requester.status import (
 )
 from noria.node.logs import configure_logging
 from noria.primitives.errors import BadArgument, InvalidOption
+from noria.primitives.formatting import count_of, short_amount
 from noria.work.capture.scripts import read_script
 
 if TYPE_CHECKING:

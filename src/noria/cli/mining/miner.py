@@ -34,7 +34,6 @@ from noria.cli.mining.options import CAPACITY_MAX
 from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
 from noria.cli.mining.resume import resume
 from noria.cli.shared.endpoint import Endpoint, RpcRefused
-from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import private_key_of
 from noria.cli.shared.node_access import (
@@ -52,6 +51,7 @@ from noria.execution.accounts import Keystore
 from noria.execution.contract import Consensus
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, Hash32

@@ -30,7 +30,7 @@ from noria.node.full import FullNode
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import BadArgument, NodeError, OperationError
 from noria.rpc.backend import Backend
 from noria.rpc.config import RpcConfig

@@ -28,7 +28,6 @@ from noria.cli.mining.report import (
     enclave_line,
     report_reachability,
 )
-from noria.cli.shared.formatting import count_of, per_core_hour, short_amount
 from noria.client.wallet import GroupDeclines, NoFaucet, faucet
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
@@ -41,6 +40,7 @@ from noria.node.full import FullNode
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of, per_core_hour, short_amount
 from noria.primitives.types import NOR, Address, Wei
 
 GAS_RESERVE: Final = Wei(2 * NOR)

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TextIO
 
 from noria.bindings.access import ChainAccessError
-from noria.cli.shared.formatting import count_of, per_core_hour, short_amount
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import is_disk_full
+from noria.primitives.formatting import count_of, per_core_hour, short_amount
 from noria.primitives.text import one_line
 from noria.primitives.types import Wei
 

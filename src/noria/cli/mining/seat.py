@@ -15,7 +15,6 @@ from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, mine
 from noria.cli.mining.folder import chosen_folder, running_url
 from noria.cli.mining.leaving import leave_oracle
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, connected
 from noria.cli.shared.output import warn
@@ -23,6 +22,7 @@ from noria.execution.system_contracts import REPORTER_REGISTRY
 from noria.oracle.hub.views import read_seat
 from noria.oracle.panel.signer import enlistment
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 

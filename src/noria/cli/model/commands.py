@@ -19,8 +19,8 @@ from noria.inference.models.importer import install_source, measure_perplexity, 
 from noria.inference.models.names import parse_id, parse_name
 from noria.inference.models.store import InstalledModel, ModelStore, is_intact
 from noria.primitives.errors import BadArgument, bad_argument
-from noria.work.ids import ProgramId
 from noria.work.runtimes import Progress, stderr_progress
+from noria.work.units.ids import ProgramId
 
 app = typer.Typer(help="Serve and manage language models.", no_args_is_help=True)
 app.command("serve", epilog=serve.EXAMPLES)(serve.serve_model)

@@ -12,8 +12,8 @@ from noria.cli.run.program import require_ok, unit_report
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.local_prompt import LocalPrompt, Sampling
 from noria.primitives.errors import BadArgument, bad_argument
-from noria.work.receipts import Status
 from noria.work.results.decode import printable
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, UnitFuture, WorkerPool
 
 PROMPT_BYTES_MAX: Final = 4 << 20

@@ -14,7 +14,6 @@ from noria._core import ModelPlan
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_floor_price
 from noria.cli.job.quotes import read_miners
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.node_access import requester_access
 from noria.client.providers.local_network import NoNode
 from noria.execution.spec.parameters import DEVNET
@@ -23,6 +22,7 @@ from noria.inference.models.importer import Perplexity
 from noria.inference.models.machine import megabytes
 from noria.inference.models.store import InstalledModel
 from noria.primitives.error_text import describe
+from noria.primitives.formatting import short_amount
 
 PRICED_TOKENS: Final = 200
 """Prices assume a prompt and an answer of this length each. Tokens cost more in a longer context."""

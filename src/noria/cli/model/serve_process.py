@@ -14,7 +14,6 @@ import uvloop
 
 from noria.cli.job.closing import close_orphaned
 from noria.cli.job.store import opened_journal
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.node_access import requester_access
 from noria.client.job.setup import Connected
 from noria.client.wallet import Wallet, open_wallet
@@ -29,8 +28,9 @@ from noria.inference.models.store import InstalledModel, ModelStore
 from noria.inference.streaming.job import StreamingJob
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.node.logs import configure_logging
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.error_text import DEBUG_VARIABLE
+from noria.primitives.formatting import short_amount
 from noria.primitives.text import one_line
 from noria.primitives.types import Address, Hash32, Wei
 from noria.rpc.config import RpcConfig

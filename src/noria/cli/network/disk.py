@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.formatting import count_of
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of
 
 SOON_DAYS: Final = 60
 """The line says when the disk will be full only if that is sooner."""

@@ -19,7 +19,7 @@ from noria.execution.events import HeadEvent
 from noria.node.dev.node import DevConfig, DevNode
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
-from noria.primitives.subscriptions import SubscriptionClosed
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.rpc.backend import Backend, DevAccounts
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig
 from noria.rpc.server import RpcServer

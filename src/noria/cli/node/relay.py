@@ -13,7 +13,6 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.mining.report import EventReporter
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import ExternalOption
 from noria.client.providers.saved_network import load_network
@@ -24,6 +23,7 @@ from noria.node.errors import InvalidSetting
 from noria.node.logs import configure_logging
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.errors import BadArgument
+from noria.primitives.formatting import count_of
 
 EXAMPLES: Final = examples(
     "noria relay --for 12D3KooW… --genesis 0x5c1e…",

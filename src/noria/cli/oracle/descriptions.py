@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from noria.cli.shared.formatting import count_of, short_amount
 from noria.oracle.client.verification import Verification
 from noria.oracle.hub.state import FeedState
 from noria.oracle.terms import FeedTerms
 from noria.primitives.addresses import checksum_address
+from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.text import one_line
 from noria.primitives.times import DAY_SECONDS, format_duration
 

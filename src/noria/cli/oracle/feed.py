@@ -23,7 +23,6 @@ from noria.cli.oracle.feed_options import (
 from noria.cli.oracle.session import run_as
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption, parse_arg_options
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import JsonOption, NodeOption, address_option
@@ -41,6 +40,7 @@ from noria.oracle.sources.values import show_number
 from noria.oracle.terms import LATE_SECONDS, FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import short_amount
 from noria.primitives.types import ZERO_HASH, Address
 
 app = typer.Typer()

@@ -14,7 +14,6 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.cli.oracle.descriptions import conclusion, describe_money, describe_terms, money_warning, table
 from noria.cli.oracle.session import run_on_node
-from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption
 from noria.cli.shared.output import note, show
@@ -35,6 +34,7 @@ from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import PANEL_MIN, SIGNERS_MAX
 from noria.primitives.addresses import checksum_address
+from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from noria.cli.oracle.source_options import CheckOptions, fetch_settings
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import note
 from noria.node.programs.files import PACKAGED
 from noria.oracle.computations.typed_values import show_data
@@ -19,8 +18,9 @@ from noria.oracle.sources.paths import format_path
 from noria.oracle.sources.trial import Trial, run_trial, try_computation
 from noria.oracle.sources.values import number_or_none, show_leaf
 from noria.primitives.errors import BadArgument, OperationError
-from noria.work.ids import ProgramId, program_id
+from noria.primitives.formatting import count_of
 from noria.work.runtimes import ensure_installed
+from noria.work.units.ids import ProgramId, program_id
 
 
 def check_source(

@@ -12,7 +12,6 @@ import typer
 from noria.cli.oracle.descriptions import conclusion, table
 from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.trial import packaged_programs
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption
 from noria.cli.shared.output import note, show
@@ -24,6 +23,7 @@ from noria.oracle.client.verification import Verification, verify_report
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
+from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
 from noria.primitives.times import format_time
 from noria.primitives.types import HASH_BYTES

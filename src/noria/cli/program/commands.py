@@ -18,8 +18,8 @@ from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
 from noria.primitives.errors import OperationError
 from noria.work.attachments import attachments
-from noria.work.ids import program_id
 from noria.work.results.decode import printable
+from noria.work.units.ids import program_id
 
 app = typer.Typer(help="Inspect and publish WebAssembly programs.", no_args_is_help=True)
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.work.folders import compiled_folder
-from noria.work.receipts import Status
 from noria.work.results.decode import printable
+from noria.work.units.receipts import Status
 from noria.work.workers import UnitFuture, WorkerPool
 
 if TYPE_CHECKING:

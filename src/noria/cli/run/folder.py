@@ -24,7 +24,7 @@ from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 ELSEWHERE: Final = ".noria/script"
 """The place of a script whose own folder cannot be a part of the sandbox."""

@@ -31,7 +31,7 @@ from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.scripts import ScriptFunction, read_script
 from noria.work.folders import compiled_folder
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.ids import ProgramId, UnitId, blob_id, unit_id
+from noria.work.units.ids import ProgramId, UnitId, blob_id, unit_id
 from noria.work.workers import MachineFailure, ProgramSource, WorkerPool
 
 if TYPE_CHECKING:

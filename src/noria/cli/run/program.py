@@ -24,11 +24,11 @@ from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.primitives.errors import BadArgument
 from noria.work.attachments import attachments
-from noria.work.ids import blob_id, program_id
-from noria.work.logs import marked
-from noria.work.patch_code import warn_if_unpatched
-from noria.work.receipts import Status
+from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE, pinned
+from noria.work.units.ids import blob_id, program_id
+from noria.work.units.logs import marked
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, ProgramSource, UnitFuture
 
 MODULE_BYTES_MAX: Final = 256 << 20

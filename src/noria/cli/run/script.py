@@ -26,10 +26,10 @@ from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
 from noria.work.capture.scripts import ScriptFunction, read_script
 from noria.work.functions import RemoteError, RemoteTraceback, decode_result
-from noria.work.logs import marked
-from noria.work.receipts import Status
 from noria.work.results.decode import file_advice, has_exited
 from noria.work.runtimes import ensure_installed
+from noria.work.units.logs import marked
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome, ProgramSource
 
 NO_PACKAGES: Final = (

@@ -8,13 +8,13 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.shared.formatting import short_amount
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import JsonOption, NodeOption, address_option, amount_option
 from noria.cli.shared.output import note, show
 from noria.client.wallet import new_wallet, open_wallet
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
+from noria.primitives.formatting import short_amount
 
 app = typer.Typer(
     help="Manage the account that pays for jobs.\n\nThe wallet is created on first use and stored, "

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 IMAGE_BYTES_MAX: Final = (8 << 20) - 1
 _SIGNATURES: Final = {

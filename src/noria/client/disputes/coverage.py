@@ -7,7 +7,7 @@ from noria.client.disputes.values import Stakes
 from noria.market.requester.verification.claim_checks import is_signed_by
 from noria.market.requester.verification.evidence import Evidence
 from noria.primitives.times import format_time
-from noria.work.ids import blob_id, unit_id
+from noria.work.units.ids import blob_id, unit_id
 
 
 def unit_problem(evidence: Evidence, rules: CourtRules, *, is_pinned: bool) -> str:

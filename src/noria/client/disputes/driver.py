@@ -20,7 +20,7 @@ from noria.client.providers.network_access import RequesterAccess
 from noria.client.wallet import Wallet
 from noria.market.requester.errors import NotFunded
 from noria.market.requester.journal import JobJournal, StoredJob
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.times import format_duration
 from noria.primitives.types import Wei

@@ -24,7 +24,7 @@ from noria.client.providers.network_access import RequesterAccess
 from noria.market.requester.journal import StoredJob
 from noria.market.requester.verification.evidence import UNDECIDED, Evidence
 from noria.primitives.keys import PrivateKey
-from noria.work.receipts import Receipt
+from noria.work.units.receipts import Receipt
 
 REWARD_BLOCKS: Final = 1_000
 """Blocks after a case that are searched for the event of a conviction."""

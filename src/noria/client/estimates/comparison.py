@@ -21,7 +21,7 @@ from noria.client.errors import UnitFailed
 from noria.client.estimates.mismatch import CLOSED, OVERFLOW, ROUNDING, TYPE
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.futures import CallFuture
-from noria.work.call_setup import NO_SETUP, CallSetup
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.results.decode import RemoteError, printable
 from noria.work.workers import MachineFailure
 

@@ -22,7 +22,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments
-from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
+from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 AnyPath: TypeAlias = str | os.PathLike[str]
 

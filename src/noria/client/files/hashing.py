@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from noria.client.files.errors import FileChanged, refusal
 from noria.work.files.manifest import CHUNK_BYTES
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 KNOWN_MAX: Final = 1 << 16
 """Number of files whose chunk ids this process remembers."""

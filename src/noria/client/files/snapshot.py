@@ -16,7 +16,7 @@ from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.paths import RESERVED_NAMES
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 RESERVED: Final = (*RESERVED_NAMES, "usr")
 """The top-level names of the sandbox and of the Python runtimes."""

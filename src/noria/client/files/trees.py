@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from noria.client.files.errors import refusal
 from noria.client.files.hashing import Version
 from noria.work.files.manifest import FILES_MAX, FOLDER_BYTES_MAX
-from noria.work.ids import BlobId
-from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
+from noria.work.units.ids import BlobId
+from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 HIDDEN: Final = "hidden files and folders often hold secrets", "copy it to a name without a leading dot"
 LEAVES: Final = (

@@ -13,8 +13,8 @@ from noria.client.job.warnings import warn_of_job
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.receipts import Status
 from noria.work.results.decode import MalformedResult, file_error, has_exited, has_raised
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 T = TypeVar("T")

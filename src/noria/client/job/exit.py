@@ -10,7 +10,7 @@ import threading
 import weakref
 from typing import Final, Protocol
 
-from noria.primitives.interpreter_exit import interruptible
+from noria.primitives.concurrency.interpreter_exit import interruptible
 
 
 class _Executor(Protocol):

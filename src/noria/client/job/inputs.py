@@ -23,7 +23,7 @@ from noria.market.requester.units import Part, make_part
 from noria.work.capture.archive import ArchiveTooLarge, join
 from noria.work.capture.buffers import BUFFER_MIN
 from noria.work.functions import STANDARD, Call
-from noria.work.patch_code import warn_if_unpatched
+from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE
 
 if TYPE_CHECKING:

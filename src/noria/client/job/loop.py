@@ -9,8 +9,8 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from noria.primitives.background import serve_in_thread
-from noria.primitives.interpreter_exit import started_executor
+from noria.primitives.concurrency.background import serve_in_thread
+from noria.primitives.concurrency.interpreter_exit import started_executor
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.errors import JobError
 from noria.primitives.types import Hash32
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId, program_id
+from noria.work.units.ids import ProgramId, program_id
 from noria.work.workers import ProgramSource
 
 RUNTIME: Final = "python"

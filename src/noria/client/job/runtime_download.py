@@ -21,9 +21,8 @@ from noria.network.config import TransportConfig
 from noria.network.errors import TransportError
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address
-from noria.work.ids import ProgramId
 from noria.work.runtimes import (
     DownloadFailed,
     Progress,
@@ -34,6 +33,7 @@ from noria.work.runtimes import (
     stderr_progress,
 )
 from noria.work.runtimes.local import MODULE_MAX, install_copy
+from noria.work.units.ids import ProgramId
 
 SOURCES_MAX: Final = 8
 """Most miners that are asked for the runtime."""

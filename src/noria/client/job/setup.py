@@ -38,10 +38,10 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
-from noria.work.ids import ProgramId
-from noria.work.receipts import WeightRules
 from noria.work.runtimes import NAMES, SCIENCE, Runtime, RuntimeMissing, installed, pinned
-from noria.work.sealing import JobKey
+from noria.work.units.ids import ProgramId
+from noria.work.units.receipts import WeightRules
+from noria.work.units.sealing import JobKey
 from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from typing import Final
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX
 from noria.market.requester.units import BLOB_FROM_BYTES, Part, make_part
 from noria.work.capture.buffers import BUFFER_MIN
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 RECENT_BYTES_MAX: Final = 128 << 20
 RECENT_MAX: Final = 256

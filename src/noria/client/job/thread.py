@@ -67,10 +67,10 @@ from noria.market.requester.verification.policy import VerificationPolicy, evalu
 from noria.market.requester.verification.verified_result import Rerun, Reviser, VerifiedResult
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
-from noria.work.ids import ProgramId
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.work.runtimes import Runtime
-from noria.work.sealing import JobKey
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import JobKey
 
 QUEUE_UNITS_MAX: Final = 10_000
 QUEUE_BYTES_MAX: Final = 512 << 20

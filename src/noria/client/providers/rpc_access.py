@@ -40,8 +40,8 @@ from noria.client.providers.node_errors import NO_METHOD, CallFailed, NodeUnreac
 from noria.client.providers.node_socket import NodeSocket
 from noria.client.providers.node_url import WAIT_SECONDS, socket_url
 from noria.execution.fees import DEFAULT_TIP, capped_tip
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hashes import keccak256
-from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import HASH_BYTES, Address, Hash32, Wei
 
 __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]

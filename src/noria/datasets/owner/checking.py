@@ -10,7 +10,7 @@ from typing import Final
 from noria.datasets.disclosure.check import find_risks
 from noria.datasets.owner.database import Database, Stored
 from noria.datasets.owner.private_folder import PrivateFolder
-from noria.primitives.daemon_calls import call_in_daemon
+from noria.primitives.concurrency.daemon_calls import call_in_daemon
 
 CHECK_SECONDS: Final = 1800
 """The largest data set takes minutes. A check that hangs must not hold up all later ones."""

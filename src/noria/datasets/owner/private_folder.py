@@ -25,7 +25,7 @@ from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import PRIVATE, atomic_file, sync_folder
 from noria.primitives.types import Address, Hash32
 from noria.work.files.source import FolderSource
-from noria.work.sealing import SEALED_FOLDER_BYTES_MAX
+from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 _SECRETS = "secrets.json"
 _RULES = "rules.toml"

@@ -11,7 +11,7 @@ from noria.datasets.trials.readings import describe_rewriting, find_doubts
 from noria.datasets.trials.runs import Trials
 from noria.datasets.trials.spellings import Spelling
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture.source_warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
+from noria.work.capture.analysis.warnings import SEED_OPTIONS, SEEDERS, Risk, callee, name_of
 
 
 def read_lists(texts: Iterable[str]) -> dict[str, list[Spelling]]:

@@ -31,7 +31,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32, Signature
 from noria.work.files.manifest import FILES_MAX, MANIFEST_BYTES_MAX, Folder
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 _BYTES_MAX: Final = VERSION_BYTES_MAX + STATE_BYTES_MAX + 3 * MANIFEST_BYTES_MAX
 

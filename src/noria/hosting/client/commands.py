@@ -27,7 +27,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 INPUT_BYTES_MAX: Final = 1 << 20
 """For the words, the variables, the script and the input together."""

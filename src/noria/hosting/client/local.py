@@ -22,9 +22,9 @@ from noria.hosting.state import clock_of
 from noria.hosting.version import CHUNK_BYTES, CannotHost, Update
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.work.files.manifest import Entry, Folder
-from noria.work.ids import BlobId
-from noria.work.receipts import Status
 from noria.work.runtimes import ensure_installed
+from noria.work.units.ids import BlobId
+from noria.work.units.receipts import Status
 
 OnLog = Callable[[bytes], None]
 REQUEST_SECONDS: Final = 30

@@ -32,7 +32,7 @@ from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 ANSWER_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.5

@@ -25,7 +25,7 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.text import as_utf8
 from noria.work.files.manifest import FILES_MAX, Entry, Folder, InvalidFolder
 from noria.work.functions import CannotTravel
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 SCRIPTS: Final = ("wsgi.py", "app.py", "main.py", "application.py", "server.py", "asgi.py")
 BESIDE_SCRIPT: Final = ("static", "templates", "views")

@@ -19,7 +19,7 @@ from noria.hosting.version import FILES, VERSION_BYTES_MAX, Update
 from noria.primitives.hashes import blake3
 from noria.primitives.types import MIB
 from noria.work.files.manifest import Entry, Folder, InvalidFolder
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 CACHE_BYTES_MAX: Final = 128 * MIB
 _PARSED_FACTOR: Final = 10

@@ -23,12 +23,12 @@ from noria.hosting.messages import (
 )
 from noria.hosting.version import VERSION_BYTES_MAX
 from noria.network.errors import Refusal, TransportError
-from noria.primitives.background import loop_time, stop_tasks
+from noria.primitives.concurrency.background import loop_time, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, MANIFEST_TAG, Folder, InvalidFolder
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 PIN_SECONDS: Final = 3_600.0
 PINS_MAX: Final = 6

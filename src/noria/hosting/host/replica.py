@@ -41,12 +41,12 @@ from noria.hosting.messages import (
 from noria.hosting.runner import REQUEST_FUEL, START_FUEL, Runner
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.errors import TransportError
-from noria.primitives.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import InvalidFolder
-from noria.work.ids import BlobId
-from noria.work.receipts import Status as Outcome
+from noria.work.units.ids import BlobId
+from noria.work.units.receipts import Status as Outcome
 
 TICK_SECONDS: Final = 0.1
 RUN_SECONDS: Final = 30.0

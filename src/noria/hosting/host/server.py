@@ -21,11 +21,11 @@ from noria.hosting.messages import Response, Visit
 from noria.hosting.version import Update
 from noria.network.errors import Refusal
 from noria.network.transport import Request
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import HASH_BYTES, Hash32
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 CLOCK_SECONDS: Final = 30
 EARLY_WRITES_MAX: Final = 256

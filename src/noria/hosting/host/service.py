@@ -26,7 +26,7 @@ from noria.hosting.hub.money import DAY, HOUR
 from noria.hosting.links import Links
 from noria.hosting.messages import MalformedAppMessage, caller_digest
 from noria.hosting.runner import Runner
-from noria.primitives.background import BackgroundTasks, loop_time, stop_tasks
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time, stop_tasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_HASH, Hash32
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, FolderId, InvalidFolder
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 OLD_CHUNK_SECONDS: Final = 60.0
 STORE_BYTES_MAX: Final = 3 << 30

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.work.attachments import Attachment, attach
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 GUEST: Final = Path(__file__).resolve().with_name("guest") / "guest.wasm"
 GUIDED_GUEST: Final = GUEST.with_name("guided.wasm")

@@ -16,7 +16,7 @@ from noria.inference.streaming.unit_stream import StreamOrder
 from noria.market.requester.errors import JobError
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.primitives.types import Address
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 FIRST_CHECKS: Final = 10
 SAMPLE_SHARE: Final = 0.05

@@ -26,7 +26,7 @@ from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 
 REQUESTS_MAX: Final = 256
 QUEUE_SECONDS: Final = 300.0

@@ -29,8 +29,8 @@ from noria.network.blobs import BlobServer
 from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import FUEL_MAX, Address, Wei
-from noria.work.ids import ProgramId
 from noria.work.runtimes.progress import Progress
+from noria.work.units.ids import ProgramId
 
 SOURCES_MAX: Final = 8
 """Most miners from which a model is fetched at once."""

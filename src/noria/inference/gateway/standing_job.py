@@ -16,7 +16,7 @@ from noria.inference.streaming.job import CHOOSE_SECONDS, StreamingJob
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners
 from noria.market.requester.journal import JournalError
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import race
+from noria.primitives.concurrency.background import race
 from noria.primitives.types import Address
 
 RENEWAL_SECONDS: Final = 30.0

@@ -23,8 +23,8 @@ from noria.inference.models.machine import require_disk, require_memory, writing
 from noria.inference.models.names import name_of_file
 from noria.inference.models.source import Source
 from noria.inference.models.store import InstalledModel, ModelStore
-from noria.work.ids import BLOB_TAG, BlobId, blob_id, id_of_file
 from noria.work.runtimes.progress import Progress
+from noria.work.units.ids import BLOB_TAG, BlobId, blob_id, id_of_file
 
 SAMPLE: Final = Path(__file__).with_name("sample.txt")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from noria.inference.models.errors import InvalidModelName, shown
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 
 def parse_id(text: str) -> ProgramId | None:

@@ -18,10 +18,10 @@ from noria.market.messages import MODELS_MAX, REASON_CHARACTERS_MAX, ModelList, 
 from noria.market.miner.model_offers import OfferedModel
 from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
 from noria.work.pool.prompts import PromptReuse, prompt_marks
+from noria.work.units.ids import ProgramId
 
 INSTALLED_MAX: Final = 16
 """A miner with this many models installs no more on request."""

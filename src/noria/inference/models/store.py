@@ -36,8 +36,8 @@ from noria.inference.models.machine import require_disk, require_memory, writing
 from noria.inference.models.names import parse_id, parse_name
 from noria.primitives.disk.files import sync_folder
 from noria.work.folders import cache_folder
-from noria.work.ids import BLOB_TAG, BlobId, ProgramId, id_of_file, program_id
 from noria.work.runtimes.progress import Progress
+from noria.work.units.ids import BLOB_TAG, BlobId, ProgramId, id_of_file, program_id
 
 if TYPE_CHECKING:
     from noria.work.workers import ProgramSource

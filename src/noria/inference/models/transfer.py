@@ -17,11 +17,11 @@ from noria.network.blobs import PROTOCOL, BlobKind, BlobName, BlobServer, BlobSo
 from noria.network.errors import Refusal, TransportError
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Request, TransportProtocol
-from noria.primitives.daemon_calls import call_in_daemon
+from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
 from noria.work.runtimes.progress import Progress
+from noria.work.units.ids import ProgramId
 
 MODULE_BYTES_MAX: Final = 4 << 20
 IDLE_SECONDS: Final = 60.0

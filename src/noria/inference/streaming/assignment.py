@@ -24,8 +24,8 @@ from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Status
 
 AHEAD_RECORDS: Final = 32
 """How far the voucher runs ahead of each unit's output. It rises when half of that has arrived."""

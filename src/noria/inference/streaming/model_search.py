@@ -27,7 +27,7 @@ from noria.market.requester.directed.search import groups, hiring_terms
 from noria.market.requester.errors import NoMiners, plain_text
 from noria.network.peers import PeerId
 from noria.primitives.types import Address
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 INSTALL_SECONDS: Final = 300.0
 """How long a search waits for miners that install the model, plus the time for its size."""

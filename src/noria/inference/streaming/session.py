@@ -16,7 +16,7 @@ from noria.market.requester.assignment.connection import (
     put_blob,
 )
 from noria.market.requester.assignment.result_poller import POLLS_MAX
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 INLINE_PARTS: Final = 8
 """Enough for any model's input. A blob would count against the job's quota until the job ends."""

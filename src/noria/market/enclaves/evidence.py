@@ -23,8 +23,8 @@ from noria.market.messages import Attestation, endorsement_digest
 from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import Address, Hash32
-from noria.work.receipts import Receipt
-from noria.work.sealing import run_signer
+from noria.work.units.receipts import Receipt
+from noria.work.units.sealing import run_signer
 
 
 class Objection(Enum):

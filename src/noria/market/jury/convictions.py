@@ -13,7 +13,7 @@ from noria.bindings.market.events import address_topic
 from noria.market.miner.pause import Pause, describe_result
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Address
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 HISTORY_BLOCKS: Final = 1 << 18
 """Blocks to search after a start: three weeks of the main network."""

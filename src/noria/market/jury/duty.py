@@ -18,10 +18,10 @@ from noria.bindings.court import calls, views
 from noria.bindings.court.values import CLAIM_CASES_MAX, DRAW_GAS, SEAT_GAS, SEATS, Answer, Case, Juror, Stage
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.market.jury.engines import Engines, NoAnswer
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
-from noria.work.ids import UnitId
+from noria.work.units.ids import UnitId
 
 CASES_MAX: Final = 16_384
 """Most cases to follow. Later ones wait their turn, so that overloaded jurors still choose the same cases."""

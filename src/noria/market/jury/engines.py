@@ -11,10 +11,10 @@ from typing import Final, Protocol
 
 from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import Answer
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import Error
-from noria.work.ids import ProgramId, blob_id
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program, fresh_worker
+from noria.work.units.ids import ProgramId, blob_id
 from noria.work.workers import ProgramSource, WorkerPool
 
 FIRST: Final = "wasmtime"

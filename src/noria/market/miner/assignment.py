@@ -30,10 +30,10 @@ from noria.market.messages import (
 from noria.market.miner.abandoned import AbandonedUnits
 from noria.market.miner.admission import UNIT_FUEL_MAX, check_unit, inline_bytes, unit_digest
 from noria.market.miner.confidential import AdmittedKeys
-from noria.market.miner.folder_store import HeldFolder
-from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.long_poll import LongPoll
 from noria.market.miner.native import NativeOrder
+from noria.market.miner.storage.folders import HeldFolder
+from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.streams import OutputStream, Streams
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
@@ -46,8 +46,8 @@ from noria.market.miner.units import (
     unacknowledged_of,
 )
 from noria.primitives.types import Hash32, Signature
-from noria.work.ids import BlobId
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId
+from noria.work.units.receipts import Status
 
 WINDOW: Final = 512
 """Most units per assignment that are ordered but not yet released."""
@@ -100,7 +100,7 @@ class Assignment:
     stale_outputs
         Large outputs that are no longer needed. The caller drops them from the store.
     generation
-        Identifies this activation to `noria.market.miner.output_store`.
+        Identifies this activation to `noria.market.miner.storage.outputs`.
     """
 
     def __init__(

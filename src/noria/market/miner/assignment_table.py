@@ -13,23 +13,23 @@ import structlog
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import ChainAssignment, Job, JobState
 from noria.market.messages import NOT_MEMBER
-from noria.market.miner import journal_records
 from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.context import MinerContext
 from noria.market.miner.interval_set import IntervalSet
-from noria.market.miner.journal import MinerJournalError
-from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.payment.batching import COMMIT_GAS
 from noria.market.miner.payment.settlement import Settler
 from noria.market.miner.self_check import SelfCheck
+from noria.market.miner.storage import journal_records
+from noria.market.miner.storage.journal import MinerJournalError
+from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.terms import agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
 from noria.market.miner.units import ReceiptSigner
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32, Wei
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 ASSIGNMENTS_MAX: Final = 256
 """Most assignments that are active at once."""

@@ -9,8 +9,8 @@ from typing import Final, Protocol
 from noria.bindings.market.values import Job
 from noria.market.messages import Attestation, Put, Stored, key_upload
 from noria.market.miner.admission import Declined
-from noria.work.ids import ProgramId
-from noria.work.sealing import WRAPPED_KEY_BYTES
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import WRAPPED_KEY_BYTES
 from noria.work.workers import UnitPool
 
 KEYS_MAX: Final = 16

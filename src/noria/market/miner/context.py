@@ -11,15 +11,15 @@ from noria.bindings.market.values import MarketRules
 from noria.bindings.typed_data import Domain
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
-from noria.market.miner.journal import MinerJournal
 from noria.market.miner.model_offers import ModelOffers
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
+from noria.market.miner.storage.journal import MinerJournal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
 
 

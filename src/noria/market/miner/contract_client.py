@@ -21,7 +21,7 @@ from noria.bindings.sending import TransactionOverdue, TransactionReverted, Tran
 from noria.execution.system_contracts import JOB_MARKET, SETTLEMENT
 from noria.market.miner.terms import HeldVoucher
 from noria.primitives.types import Hash32, Signature
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 
 NO_SIGNATURE: Final = b""
 

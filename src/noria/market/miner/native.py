@@ -10,12 +10,12 @@ from noria.bindings.market.values import Job
 from noria.market.messages import NATIVE_DETAILS, NATIVE_PROGRAM, Hello, NativeOffer, Read, Refused, Unit
 from noria.market.miner.admission import Declined
 from noria.primitives.types import Address
-from noria.work.ids import UnitId
+from noria.work.units.ids import UnitId
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
+    from noria.market.miner.storage.uploads import UploadStore
     from noria.market.miner.units import FinishedUnit, OrderedUnit
-    from noria.market.miner.upload_store import UploadStore
 
 
 class NativeOrder(Protocol):

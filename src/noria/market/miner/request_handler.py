@@ -49,21 +49,22 @@ from noria.market.messages import (
     encode_message,
     native_digest,
 )
-from noria.market.miner import admission, journal_records
+from noria.market.miner import admission
 from noria.market.miner.admission import Declined
 from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
 from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
 from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confidential
 from noria.market.miner.context import MinerContext
-from noria.market.miner.folder_store import HeldFolder
-from noria.market.miner.journal import MinerJournalError
 from noria.market.miner.native import NativeHost, NativeOrder, is_native
+from noria.market.miner.storage import journal_records
+from noria.market.miner.storage.folders import HeldFolder
+from noria.market.miner.storage.journal import MinerJournalError
 from noria.market.miner.terms import agreement_hash
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 HELLOS_MAX: Final = 16
 """Most concurrent `Hello` requests, and `Native` ones. Bounds the load from unauthenticated peers."""

@@ -9,10 +9,10 @@ from typing import Final
 from noria.bindings.court.values import Answer
 from noria.market.miner.pause import Pause, describe_result
 from noria.market.miner.units import FinishedUnit
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.work.files.source import FolderSource
-from noria.work.ids import blob_id
 from noria.work.pool.fresh_worker import CANNOT_RUN
+from noria.work.units.ids import blob_id
 from noria.work.workers import Outcome, PoolClosed, ProgramSource, UnitFuture, WorkerPool
 
 SHARE: Final = 0.01

@@ -27,7 +27,7 @@ from noria.market.miner.payment.days import DaySums
 from noria.market.miner.payment.earnings import Earnings, MarketStatus, report
 from noria.market.miner.request_handler import WorkRequestHandler
 from noria.network.transport import Request, TransportProtocol
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 
 HEAD_SECONDS: Final = 30.0

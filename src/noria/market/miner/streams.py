@@ -11,8 +11,8 @@ from typing import Final
 from noria.market.messages import PARTIAL_BYTES_MAX, Partial, Position, encode_last_partial
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId, blob_id, unit_id
-from noria.work.receipts import Status
+from noria.work.units.ids import ProgramId, blob_id, unit_id
+from noria.work.units.receipts import Status
 
 STREAM_BYTES_MAX: Final = 8 << 20
 """Most streamed output of one unit. The rest arrives with its result."""

@@ -10,7 +10,7 @@ from noria.bindings.access import TransactionResult
 from noria.bindings.market.values import ChainAssignment, Job, SettledBatch
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Signature
-from noria.work.batches import BatchCommitment
+from noria.work.units.batches import BatchCommitment
 
 AGREEMENT_TAG: Final = b"noria/place/1"
 

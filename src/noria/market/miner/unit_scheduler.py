@@ -28,12 +28,12 @@ from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.native import NativeHost
 from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
 from noria.work.files.source import ChunkUnavailable
-from noria.work.ids import ProgramId, blob_id
 from noria.work.pool.enclave_pool import EnclaveRefused
+from noria.work.units.ids import ProgramId, blob_id
 from noria.work.workers import (
     InputTooLarge,
     InvalidProgram,

@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from noria.market.messages import LOG_BYTES_MAX, BlobPart, BytesPart, Result
-from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, UnitId
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.receipts import Receipt, Status, WeightRules
+from noria.work.units.ids import BlobId, UnitId
+from noria.work.units.receipts import Receipt, Status, WeightRules
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
-    from noria.market.miner.folder_store import HeldFolder
     from noria.market.miner.native import NativeOrder
+    from noria.market.miner.storage.folders import HeldFolder
     from noria.market.miner.streams import OutputStream
 
 NO_NONCE: Final = Hash32(bytes(32))

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from noria.market.requester.units import Trial, WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution, run_unit
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 KINDS_MAX: Final = 4_096

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from noria._core import BLAKE3_LEAF_BYTES, blake3_leaf, blake3_root
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from noria.work.ids import BLOB_TAG, BlobId, blob_id
+from noria.work.units.ids import BLOB_TAG, BlobId, blob_id
 
 if TYPE_CHECKING:
     from noria.market.requester.units import Part

@@ -47,7 +47,7 @@ from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.watchdog import Watchdog
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Wei
 
 TICK_SECONDS: Final = 0.25

@@ -13,7 +13,7 @@ from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.primitives.keys import PrivateKey
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -41,7 +41,7 @@ from noria.market.requester.errors import OPENING_MAY_COME, JobNotOpened, NotFun
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 PRICE_FACTOR: Final = 8
 """Default maximum price, as a multiple of the floor price."""

@@ -22,7 +22,7 @@ from noria.market.requester.verification.verified_result import SignedReceipt, V
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 from noria.work.files.output import stdout_of
-from noria.work.receipts import Receipt
+from noria.work.units.receipts import Receipt
 
 WRITE_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 30.0

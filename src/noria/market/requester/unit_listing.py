@@ -21,7 +21,7 @@ from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import open_database, run_script, transaction
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
-from noria.work.receipts import RECEIPT_BYTES, Receipt, ReceiptError, decode_receipt
+from noria.work.units.receipts import RECEIPT_BYTES, Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""
 """In place of a unit id, names the file or folder with all results."""

@@ -13,7 +13,7 @@ from noria.market.requester.verification.verified_result import Reviser, SignedR
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder, FolderId, folder_program
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
+from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.workers import Outcome
 
 BLOB_FROM_BYTES: Final = 1024

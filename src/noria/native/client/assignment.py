@@ -40,8 +40,8 @@ from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
 from noria.native.outputs import split_output, spooled
 from noria.work.files.manifest import FolderId
-from noria.work.receipts import Status
 from noria.work.results.decode import MalformedResult
+from noria.work.units.receipts import Status
 
 HEARTBEAT_MILLISECONDS: Final = 1_000
 """Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""

@@ -11,7 +11,7 @@ from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call
 from noria.native.client.result import NativeResult
 from noria.primitives.types import Address
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 if TYPE_CHECKING:
     from noria.native.client.assignment import NativeAssignment

@@ -45,6 +45,8 @@ from noria.client.wallet import Wallet
 from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.units import Part, WorkUnit
+from noria.native.bootstrap.calls import call_isolated, call_seeded
+from noria.native.bootstrap.chunks import call_some
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, check_env, pack_header
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
@@ -55,12 +57,10 @@ from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.requirements import Requirements
 from noria.native.client.thread import NativeJobThread
-from noria.native.kit.calls import call_apart, call_seeded
-from noria.native.kit.chunks import call_some
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
-from noria.work.call_setup import CallSetup, call_setup
 from noria.work.functions import Arguments
+from noria.work.preludes.call_setup import CallSetup, call_setup
 from noria.work.runtimes.memory import total_memory_bytes
 
 P = ParamSpec("P")
@@ -332,7 +332,7 @@ class NativeExecutor(futures.Executor):
         streams = self._streams
         counter = self._calls.counter
         target = partial(call_seeded, fn) if streams.is_seeded else fn
-        function = self._prepare(target if chunksize else partial(call_apart, call_some, target))
+        function = self._prepare(target if chunksize else partial(call_isolated, call_some, target))
         function.expect(everything)
         key = streams.next_key(b"map " + name.encode()) if streams.is_seeded else b""
         files = MapFiles(self._files, fn, kind, items if is_lazy else everything)

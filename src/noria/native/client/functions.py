@@ -14,18 +14,18 @@ from typing import Any, Final, Protocol
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.warning_filters import CallersFilters
+from noria.native.bootstrap.calls import call_isolated, call_seeded
+from noria.native.bootstrap.references import ARGUMENTS, FACTS, FUNCTION, INITIALIZER, SETTINGS, Facts
 from noria.native.client import reports
+from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.image.build import Builder, Image
 from noria.native.client.image.misses import check_lookups, check_misses
 from noria.native.client.image.origins import Origins, is_global
 from noria.native.client.image.sink import pieces_of, section
-from noria.native.client.kit import packed_kit
 from noria.native.client.pickling import CODE, Parcel, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
-from noria.native.kit.calls import call_apart, call_seeded
-from noria.native.kit.references import ARGUMENTS, FACTS, FUNCTION, INITIALIZER, SETTINGS, Facts
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import NATIVE_RUNTIME
 from noria.work.guest.encoder import SCALARS
@@ -143,7 +143,7 @@ class NativeFunction:
         values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
         parcels = {kind: parcel for kind, parcel in values.items() if parcel is not None}
         rest = [chunk for kind, parcel in parcels.items() for chunk in parcel.sink.section(kind)]
-        pieces = packed_kit(), *image.pieces, *filter(None, pieces_of(rest))
+        pieces = packed_bootstrap(), *image.pieces, *filter(None, pieces_of(rest))
         numbers = {kind: _numbers(parcel, image) for kind, parcel in parcels.items()}
         generators = set[bytes]()
         if self._streams is not None:
@@ -229,5 +229,5 @@ def _decode(
 def name_of(fn: Callable[..., Any]) -> str:
     """Return the name of the user's function, also behind the executor's wrappers."""
     while isinstance(fn, partial):
-        fn = fn.args[0] if fn.func is call_seeded else fn.args[1] if fn.func is call_apart else fn.func
+        fn = fn.args[0] if fn.func is call_seeded else fn.args[1] if fn.func is call_isolated else fn.func
     return str(getattr(fn, "__qualname__", type(fn).__qualname__))

@@ -25,8 +25,8 @@ from noria.native.outputs import split_output
 from noria.work.files.manifest import EMPTY_FOLDER, Entry
 from noria.work.files.source import FolderSource
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.receipts import Status
 from noria.work.results.decode import MalformedResult, printable
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 T = TypeVar("T")

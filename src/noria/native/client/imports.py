@@ -16,10 +16,10 @@ from types import CodeType, FunctionType
 from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from noria.native.bootstrap.modules import Source
 from noria.native.client.image.origins import SCRIPT, Origins, Way, namespace
 from noria.native.client.image.uses import Uses, scan
 from noria.native.client.requirements import places
-from noria.native.kit.modules import Source
 from noria.primitives.syntax import compile_quietly, parse_quietly
 from noria.work.capture.origins import CannotTravel
 

@@ -20,11 +20,11 @@ from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_output, spooled
+from noria.primitives.concurrency.interpreter_exit import started_executor
 from noria.primitives.errors import InvalidOption
-from noria.primitives.interpreter_exit import started_executor
 from noria.primitives.types import Wei
-from noria.work.receipts import Status
 from noria.work.runtimes.memory import total_memory_bytes
+from noria.work.units.receipts import Status
 
 
 def calls_at_once(limits: Call) -> int:

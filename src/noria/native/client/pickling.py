@@ -10,11 +10,11 @@ from collections import Counter
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
+from noria.native.bootstrap import references
 from noria.native.calls import HEADER_BYTES_MAX
 from noria.native.client.image.origins import Origins, Way, is_global, module_of
 from noria.native.client.image.reducers import CACHED, Notes, reduce_object
 from noria.native.client.image.sink import Sink, TooLarge
-from noria.native.kit import references
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import CannotTravel
 from noria.work.guest.container import MAX_ARCHIVE_BYTES

@@ -16,9 +16,9 @@ from noria.client.remote import Remote
 from noria.native.calls import Call
 from noria.native.client.reports import without_reports
 from noria.work.capture.pickled import Pickle
-from noria.work.receipts import Status
 from noria.work.restore_guest import use_object
 from noria.work.results.decode import printable
+from noria.work.units.receipts import Status
 from noria.work.watch_guest import use_watched
 
 if TYPE_CHECKING:

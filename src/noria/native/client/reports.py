@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from noria.native.bootstrap.chunks import LAST
+from noria.native.bootstrap.lookups import PATTERNS_MAX, SOUGHT
+from noria.native.bootstrap.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
 from noria.native.jail.worker import LOST
-from noria.native.kit.chunks import LAST
-from noria.native.kit.lookups import PATTERNS_MAX, SOUGHT
-from noria.native.kit.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
 from noria.work.results.decode import printable
 
 LOSSES_MAX: Final = 4
@@ -26,7 +26,7 @@ _SHELL_PATTERN: Final = re.compile(r"(?<!\S)(?=[\w./-]*\*)(?=[*./-]*\w)[\w./*-]+
 
 
 class Miss(NamedTuple):
-    """Something that a call asked for and did not get. `noria.native.kit.misses` lists the kinds."""
+    """Something that a call asked for and did not get. `noria.native.bootstrap.misses` lists the kinds."""
 
     kind: str
     name: str

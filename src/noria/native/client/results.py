@@ -11,12 +11,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from noria.native.bootstrap.references import is_returnable, moved
 from noria.native.client.remote import NativeRemote
-from noria.native.kit.references import is_returnable, moved
-from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.results.decode import MalformedResult, decode_result, file_advice, has_raised
 from noria.work.results.decoder import Budget
 from noria.work.results.parts import decode_any

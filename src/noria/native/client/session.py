@@ -17,9 +17,9 @@ from noria.market.requester.errors import plain_text
 from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.native.client.assignment import NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
-from noria.primitives.background import race
+from noria.primitives.concurrency.background import race
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 DISK_RETRY_SECONDS: Final = 1.0
 SESSION_REFUSALS: Final = ("no-session", "unknown-job", "busy", "not-mining", "closed")

@@ -23,8 +23,8 @@ from noria.work.files.manifest import (
     Folder,
     InvalidFolder,
 )
-from noria.work.ids import BlobId, blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.receipts import Status
 
 COPY_SECONDS: Final = 1800
 """The limit for the free time in which the worker links, sends or removes files."""

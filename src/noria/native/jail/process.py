@@ -116,14 +116,16 @@ class Jail:
     Each wait calls `tick` at least four times a second, which raises to end the wait.
     """
 
-    def __init__(self, folder: Path, view: View, call: Call, packages: Sequence[Path], kit: bytes) -> None:
+    def __init__(
+        self, folder: Path, view: View, call: Call, packages: Sequence[Path], bootstrap: bytes
+    ) -> None:
         self.folder = folder
         self.files = folder / "own" / "files"
         self.tick: Callable[[], None] = lambda: None
         self._meter: Meter | None = None
         self._stack = ExitStack()
         try:
-            self._prepare(kit)
+            self._prepare(bootstrap)
             self._start(view, call, packages)
         except BaseException:
             self.close()
@@ -192,11 +194,13 @@ class Jail:
         lines = (self.folder / "errors").read_text(errors="replace").strip().splitlines()
         return mask_unprintable(lines[-1][:300]) if lines else "it was killed"
 
-    def _prepare(self, kit: bytes) -> None:
+    def _prepare(self, bootstrap: bytes) -> None:
         self.files.mkdir(parents=True)
         own = self.files.parent
         texts = {name: text.encode() for name, text in ETC.items()}
-        for name, data in (texts | {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": kit}).items():
+        for name, data in (
+            texts | {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": bootstrap}
+        ).items():
             (own / name).write_bytes(data)
         for path in (own, *own.iterdir()):
             path.chmod(0o755)

@@ -13,7 +13,7 @@ from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import THREADS_MAX, TICK_SECONDS, Jail
 from noria.native.jail.usage import TOO_MUCH, disk_bytes
 from noria.native.jail.view import SCRATCH
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 FREE_BYTES_MIN: Final = 2 << 30
 BLAMED_BYTES_MIN: Final = 64 << 20

@@ -20,19 +20,19 @@ from noria.market.messages import (
 )
 from noria.market.miner.admission import Declined, input_bytes
 from noria.market.miner.assignment import Assignment
-from noria.market.miner.upload_store import UploadStore
+from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.kept import KeptResults, Key
 from noria.native.miner.runs import CallOrder, Runs, load_parts
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
 from noria.work.blobs.errors import BlobStoreError
 from noria.work.files.manifest import folder_program
 from noria.work.files.source import ChunkUnavailable
-from noria.work.ids import BlobId, blob_id, unit_id
 from noria.work.results.decode import MalformedResult
+from noria.work.units.ids import BlobId, blob_id, unit_id
 
 
 class Host:

@@ -17,14 +17,14 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from noria.market.miner import journal_records
-from noria.market.miner.journal import MinerJournal
+from noria.market.miner.storage import journal_records
+from noria.market.miner.storage.journal import MinerJournal
 from noria.native.outputs import split_output, spooled
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import sync_folder
 from noria.work.files.source import FolderSource
-from noria.work.ids import BlobId, blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.receipts import Status
 
 KEPT_MAX: Final = 4_096
 KEEP_SECONDS: Final = 24 * 3600

@@ -18,16 +18,16 @@ import structlog
 
 from noria._core import MachineFailure
 from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import FinishedUnit, OrderedUnit
-from noria.market.miner.upload_store import UploadStore
 from noria.native.calls import Call
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.miner.kept import KeptResult, KeptResults, Key
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.ids import BlobId, UnitId, blob_id
-from noria.work.receipts import Status
+from noria.work.units.ids import BlobId, UnitId, blob_id
+from noria.work.units.receipts import Status
 
 ORPHAN_SECONDS: Final = 60.0
 """How long ordered work waits for an orphan's cores, so that a resumed job can attach first."""

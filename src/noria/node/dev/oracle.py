@@ -31,9 +31,9 @@ from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
 from noria.oracle.sources.document import InvalidSource, SourceDocument, parse_published
 from noria.oracle.stand_in import SENDER, InvalidAnswer, Result, chosen_result, panel_edits
 from noria.oracle.terms import Kind
-from noria.primitives.subscriptions import SubscriptionClosed
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 ROUNDS_MAX: Final = 32
 """Most rounds of answers in a row, because callbacks can ask again without end."""

@@ -17,7 +17,7 @@ from noria.node.devnet.tiles import miner_inputs, module
 from noria.node.programs.files import runtime_programs
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR, ZERO_HASH, Address, BlsPublicKey, BlsSignature, Hash32, Wei
-from noria.work.batches import build_batch
+from noria.work.units.batches import build_batch
 from noria.work.workers import WorkerPool
 
 GRANT_PER_COVERED: Final = (5, 2)

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Final
 
 from noria.node.programs.files import PACKAGED
-from noria.work.ids import ProgramId, program_id
+from noria.work.units.ids import ProgramId, program_id
 from noria.work.workers import ProgramSource
 
 MAGIC: Final = b"NRND\x01\0\0\0"

@@ -14,7 +14,7 @@ from noria.network.errors import TransportError
 from noria.network.peer_lists import SocketAddress
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol, Verdict
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.types import Address
 
 POLL_SECONDS: Final = 0.5

@@ -32,7 +32,7 @@ from noria.network.transport import Request, Transport
 from noria.node.discovery.reachability import Reachability
 from noria.node.errors import KeyInUse
 from noria.primitives.addresses import checksum_address
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.types import Address, Hash32
 
 ASKED_MAX: Final = 4

@@ -13,8 +13,8 @@ from noria.network.errors import TransportError
 from noria.network.peer_lists import SocketAddress, read_address, socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
+from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.disk.files import write_atomically
-from noria.primitives.ticks import next_tick
 
 KNOWN_MAX: Final = 32
 FILE_BYTES_MAX: Final = 16 << 10

@@ -16,7 +16,7 @@ from noria.network.peer_lists import ADDRESSES_MAX, Scope, SocketAddress, connec
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.errors import Unreachable
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.ticks import next_tick
 
 ASKED_AT_ONCE: Final = 3
 ASKED_MAX: Final = 9

@@ -10,7 +10,7 @@ from noria.network.errors import TransportBusy
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
 from noria.node.discovery.reachability import Reachability
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.ticks import next_tick
 
 POLL_SECONDS: Final = 0.5
 

@@ -17,7 +17,7 @@ from noria.network.peer_lists import socket_of, spread
 from noria.network.peers import RELAY_PROTOCOL, PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.known_peers import listen_address
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.ticks import next_tick
 
 POLL_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = (1.0, 60.0)

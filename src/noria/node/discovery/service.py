@@ -35,8 +35,8 @@ from noria.node.errors import Unreachable
 from noria.node.services.market_access import NodeAccess
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.sync.service import Sync
-from noria.primitives.background import BackgroundTasks
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.ticks import next_tick
 from noria.primitives.types import Address, Hash32
 
 POLL_SECONDS: Final = 0.5

@@ -19,10 +19,10 @@ from websockets.exceptions import ConnectionClosed
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.node.devnet.founding import Founder
 from noria.node.group import messages
-from noria.node.group.door import answer_invited
 from noria.node.group.errors import GroupError, StoreUnusable, WrongCode
 from noria.node.group.genesis import group_spec
 from noria.node.group.invitation import GroupKeys
+from noria.node.group.invited_requests import answer_invited
 from noria.node.group.inviter import SILENT
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.messages import Enter, Founded, Hello, Poll, Reply, Request, Waiting, Welcome

@@ -23,7 +23,7 @@ from noria.node.group.issued import Issued, IssuedInvitations
 from noria.node.group.messages import UNREADABLE
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.seals import TAG_BYTES, seal
 from noria.primitives.types import NOR, UINT256_MAX, Address, Wei

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 from noria.node.full import FullNode
 from noria.node.group import messages
-from noria.node.group.door import answer_invited
 from noria.node.group.errors import WrongCode
 from noria.node.group.invitation import GroupKeys
+from noria.node.group.invited_requests import answer_invited
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.messages import Hello, Machine, Refused, Reply, Request, Running, Welcome
 from noria.node.group.ports import machine_name

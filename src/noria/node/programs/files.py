@@ -17,14 +17,14 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import BlobKind, BlobName
 from noria.network.transport import TransportProtocol
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId, program_id
 from noria.work.runtimes.catalogue import NAMES, SCIENCE, pinned
 from noria.work.runtimes.errors import RuntimeProblem
 from noria.work.runtimes.local import MODULE_MAX, installed
+from noria.work.units.ids import ProgramId, program_id
 
 PACKAGED: Final = Path(__file__).resolve().parent / "pinned"
 """The folder of the modules bundled with the package."""

@@ -10,9 +10,9 @@ from typing import Final
 import structlog
 
 from noria.primitives.errors import NodeError
-from noria.work.ids import ProgramId
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program
 from noria.work.runtimes.catalogue import pinned
+from noria.work.units.ids import ProgramId
 from noria.work.workers import ProgramSource
 
 PROGRESS_SECONDS: Final = 20.0

@@ -10,10 +10,10 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.programs.precompile import compile_runtime
 from noria.primitives.errors import NodeError
 from noria.work.folders import compiled_folder, runtimes_folder
-from noria.work.ids import ProgramId
 from noria.work.runtimes import SCIENCE, InsufficientMemory, install, pinned, stderr_progress
 from noria.work.runtimes.local import module_path
 from noria.work.runtimes.memory import require_memory
+from noria.work.units.ids import ProgramId
 from noria.work.workers import ProgramSource
 
 

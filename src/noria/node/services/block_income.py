@@ -17,9 +17,9 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.blocks import decode_block
 from noria.execution.contract import Hosting, RewardPool, Settlement
 from noria.execution.system_contracts import HOSTING, REWARD_POOL
-from noria.market.miner.journal import MinerJournal, MinerJournalError
-from noria.market.miner.journal_records import Statement
 from noria.market.miner.payment import days
+from noria.market.miner.storage.journal import MinerJournal, MinerJournalError
+from noria.market.miner.storage.journal_records import Statement
 from noria.node.explorer.reader import view_word
 from noria.primitives.types import Address
 

@@ -18,7 +18,7 @@ from noria.market.jury.duty import JuryDuty
 from noria.market.jury.engines import Engines, NoAnswer, WorkerEngines
 from noria.node.config import NodeConfig
 from noria.primitives.keys import PrivateKey
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode

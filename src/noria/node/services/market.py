@@ -23,14 +23,14 @@ from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.market.miner.context import MinerContext
 from noria.market.miner.contract_client import MinerContracts
-from noria.market.miner.journal import open_journal
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.payment.batching import interval_seconds
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.miner.service import MinerService
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.market.protocol import work_protocol
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
@@ -40,9 +40,9 @@ from noria.primitives.addresses import parse_address
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import ProgramId
-from noria.work.receipts import WeightRules
 from noria.work.runtimes.memory import total_memory_bytes
+from noria.work.units.ids import ProgramId
+from noria.work.units.receipts import WeightRules
 from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:

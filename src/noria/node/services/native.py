@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from noria.bindings.members import is_member
-from noria.market.miner.journal import MinerJournal
-from noria.market.miner.upload_store import UploadStore
+from noria.market.miner.storage.journal import MinerJournal
+from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
 from noria.native.miner.host import Host

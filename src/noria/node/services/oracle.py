@@ -19,7 +19,7 @@ from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.reporter import Reporter
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.keys import PrivateKey
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode

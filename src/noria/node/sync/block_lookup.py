@@ -23,7 +23,7 @@ from noria.network.transport import TransportProtocol
 from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, PeerPenalties
 from noria.node.sync.ranges import CHUNK
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 
 ATTEMPTS: Final = 4

@@ -25,9 +25,9 @@ from noria.network.errors import Refusal, TransportError
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.node.sync.peer_penalties import PeerPenalties
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 DOWNLOAD_SECONDS: Final = 20.0
 PEERS_AT_ONCE: Final = 4

@@ -10,7 +10,7 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.pruning import BLOCKHASH_DEPTH
 from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 
 BACKOFF_SECONDS: Final = 60.0
 """How long range sync skips a peer after a failed or useless response."""

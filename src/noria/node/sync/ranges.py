@@ -30,7 +30,7 @@ from noria.network.transport import TransportProtocol
 from noria.node.sync.block_server import first_height_in
 from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, UNDELIVERED_PENALTY, PeerPenalties
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 

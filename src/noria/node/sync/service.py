@@ -36,8 +36,8 @@ from noria.node.sync.peer_clocks import PeerClocks
 from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, PeerPenalties
 from noria.node.sync.ranges import ChunkFailed, RangeSync
-from noria.primitives.background import BackgroundTasks
-from noria.primitives.ticks import next_tick
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.ticks import next_tick
 
 STATUS_SECONDS: Final = 10.0
 """Interval between status requests to each peer."""

@@ -17,7 +17,7 @@ from noria.light.step_messages import decode_wanted, encode_answer
 from noria.network.errors import Refusal, decoded
 from noria.network.steps import steps_protocol
 from noria.network.transport import Request, TransportProtocol
-from noria.primitives.subscriptions import SubscriptionClosed
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 
 _log = structlog.get_logger(__name__)
 

@@ -24,7 +24,7 @@ from noria.oracle.record import InvalidRecord
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import Address
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 if TYPE_CHECKING:
     from noria.attestation.quotes import Claims

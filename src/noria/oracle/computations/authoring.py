@@ -13,8 +13,8 @@ from noria.oracle.computations.adapter import _with_abi
 from noria.oracle.sources.document import COMPUTATION_FORMAT, InvalidSource, SourceDocument, build_source
 from noria.oracle.sources.file import read_bytes, read_text
 from noria.oracle.terms import COMPUTATION_FUEL_MAX, DOCUMENT_BYTES_MAX
-from noria.work.ids import ProgramId
 from noria.work.runtimes import SCIENCE, pinned
+from noria.work.units.ids import ProgramId
 
 DEFAULT_FUEL: Final = {SCIENCE: 5 * 10**9, "model": COMPUTATION_FUEL_MAX}
 """Other runtimes get 10**9. A default depends on no trial, so that a file always gives the same name."""

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 from noria.oracle.observer import Reading, observe_computation
 from noria.oracle.observer_sandbox import CannotObserve, Declined, FunctionSandbox, runtime_name
 from noria.oracle.sources.document import SourceDocument
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 KEEP_SECONDS: Final = 110.0
 """A request's last try ends this long after its block."""

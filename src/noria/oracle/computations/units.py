@@ -20,10 +20,10 @@ from noria.oracle.terms import TEXT_BYTES_MAX
 from noria.work.capture import archive, values
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest.container import ATTRIBUTE, CALL, IMPORT, MODULE, OUTPUT_MAGIC, Step, parse_raised
-from noria.work.patch_code import patch_steps
-from noria.work.receipts import Status
+from noria.work.preludes.patch_code import patch_steps
 from noria.work.runtimes import SCIENCE
 from noria.work.science_patches.notices import MARK
+from noria.work.units.receipts import Status
 from noria.work.workers import InvalidProgram, Outcome
 
 OUTPUT_BYTES_MAX: Final = 1 << 17

@@ -26,7 +26,7 @@ from noria.oracle.fetching.target import (
     join_authority,
     parse_url,
 )
-from noria.primitives.staggered import AllFailed, first_success
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 
 if TYPE_CHECKING:
     from noria.oracle.fetching.relay import EnclaveRelay, PageEnclave

@@ -22,7 +22,7 @@ from noria.oracle.panel.refunds import covers_expiry
 from noria.oracle.panel.signer import Signer
 from noria.oracle.panel.witness import Witness
 from noria.oracle.terms import PANEL_MIN
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address
 

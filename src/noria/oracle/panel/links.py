@@ -23,10 +23,10 @@ from noria.oracle.panel.messages import (
     encode_request,
 )
 from noria.oracle.panel.protocol import REQUEST_SECONDS, oracle_protocol
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import Address, Hash32
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 LINKS_MAX: Final = 256
 REDIAL_SECONDS: Final = 5.0

@@ -19,7 +19,7 @@ from noria.oracle.panel.problems import Problems
 from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.refunds import covers_report
 from noria.oracle.panel.storage import ReporterStorageError
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
 
 POSTS_MAX: Final = 256

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.oracle.panel.storage import Storage
-from noria.work.ids import blob_id
+from noria.work.units.ids import blob_id
 
 KEEP_SECONDS: Final = 86_400
 UNPOSTED_SECONDS: Final = 300

@@ -30,7 +30,7 @@ from noria.oracle.panel.signer import Signer
 from noria.oracle.panel.storage import ReporterStorageError
 from noria.oracle.panel.witness import Observe, Witness
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
 
 POLL_SECONDS: Final = 1.0

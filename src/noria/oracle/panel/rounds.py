@@ -22,7 +22,7 @@ from noria.oracle.panel.schedule import RoundPlan, current_rounds
 from noria.oracle.panel.signer import Signer
 from noria.oracle.panel.witness import Witness
 from noria.oracle.terms import DEFAULT_SPREAD, TRY_DELAYS_SECONDS
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address
 
 ACKNOWLEDGE_SECONDS: Final = 1.0

@@ -16,8 +16,8 @@ from noria.oracle.observation import build_report, is_number
 from noria.oracle.panel.links import Links, NoAnswer
 from noria.oracle.panel.messages import TIME_MAX, RoundKey, Statement
 from noria.primitives.addresses import checksum_address
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hexes import format_data
-from noria.primitives.staggered import AllFailed, first_success
 from noria.primitives.types import Address, Hash32
 
 if TYPE_CHECKING:

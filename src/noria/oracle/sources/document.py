@@ -42,8 +42,8 @@ from noria.oracle.terms import (
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.types import ZERO_ADDRESS, Hash32
-from noria.work.ids import ProgramId
 from noria.work.runtimes.catalogue import NAMES, pinned
+from noria.work.units.ids import ProgramId
 
 __all__ = [
     "DOCUMENT_BYTES_MAX",

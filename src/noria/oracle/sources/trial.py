@@ -16,7 +16,7 @@ from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.sources.checks import explain_error, exposed_secrets, find_mistakes, stale_pages, volatile
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.errors import Error
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 SECOND_TRY_SECONDS: Final = 1.1
 """Long enough for a clock in the text to change."""

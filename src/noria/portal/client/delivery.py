@@ -32,8 +32,8 @@ from noria.childchain.hub.periods import force_end
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.rules import MAX_PROOF_BYTES, MAX_ROOM
 from noria.execution.system_contracts import PORTAL
-from noria.portal.courier.resending import can_resend, resend, resend_price
 from noria.portal.diagnosis import UPGRADE, callback_problem, explain, most_takeable, release_problem
+from noria.portal.relayer.resending import can_resend, resend, resend_price
 from noria.portal.status import Action, Stage, Status
 from noria.portal.steps import portal_call, reach_time
 from noria.portal.tracking import locate

@@ -12,7 +12,7 @@ from typing import Final
 import uvicorn
 from starlette.types import ASGIApp
 
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.errors import Error
 from noria.rpc.config import RpcConfig
 from noria.rpc.http.fast_path import protocols

@@ -9,7 +9,7 @@ from typing import Final
 
 from starlette.types import Receive, Send
 
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.market.miner.journal import MinerJournalError
+from noria.market.miner.storage.journal import MinerJournalError
 from noria.node.explorer import events, jobs
 from noria.primitives.types import UINT64_MAX, Address, Hash32
 from noria.rpc.context import Context

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.market.miner.journal import MinerJournalError
+from noria.market.miner.storage.journal import MinerJournalError
 from noria.rpc.context import Context
 from noria.rpc.errors import server_error
 from noria.rpc.params import DATA, AddressArg, BlockArg, CountArg, HashArg, an_object, array_of, nullable

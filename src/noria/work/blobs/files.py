@@ -29,7 +29,7 @@ from noria.primitives.errors import Error
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.blobs.errors import BlobCorrupt, BlobMissing, BlobTooLarge, UnsafeFolder
 from noria.work.blobs.index import IndexTransaction
-from noria.work.ids import BlobId, InvalidId, blob_id
+from noria.work.units.ids import BlobId, InvalidId, blob_id
 
 QUARANTINED_MAX: Final = 8
 """The number of damaged files kept for inspection."""

@@ -20,7 +20,7 @@ from noria.primitives.disk.databases import create_private, is_busy, open_databa
 from noria.primitives.disk.storage_faults import is_damaged, is_disk_full
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import DiskFull, IndexDamaged, StoreBusy, StoreForked, StoreUnavailable
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 NO_EXPIRY: Final = 2**63 - 1
 """The expiry of a pin without a lease, in Unix nanoseconds."""

@@ -26,7 +26,7 @@ from noria.work.blobs.errors import (
 )
 from noria.work.blobs.files import INDEX, BlobFiles, DamagedFile
 from noria.work.blobs.index import NO_EXPIRY, BlobIndex, IndexTransaction
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 DEFAULT_QUOTA_BYTES: Final = 8 << 30
 DEFAULT_BLOB_BYTES_MAX: Final = 64 << 20

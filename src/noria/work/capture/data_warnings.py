@@ -11,12 +11,12 @@ from types import BuiltinMethodType, FunctionType
 from typing import Any
 
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture import source_clocks
+from noria.work.capture.analysis import clocks
+from noria.work.capture.analysis.edits import has_other_order, ordered_names, orders_data
+from noria.work.capture.analysis.warnings import EVALUATORS, Risk, has_hash
 from noria.work.capture.functions import is_users
 from noria.work.capture.graph import FunctionCapture
 from noria.work.capture.source import FunctionSource, function_source
-from noria.work.capture.source_edits import has_other_order, ordered_names, orders_data
-from noria.work.capture.source_warnings import EVALUATORS, Risk, has_hash
 from noria.work.capture.state.survey import Source
 from noria.work.guest import container
 
@@ -32,18 +32,14 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         ]
 
     for source in walk.sources[len(function.sources) if walk is not function else 0 :]:
-        if source.is_users and not source_clocks.NAMES.isdisjoint(source.uses.all_names):
+        if source.is_users and not clocks.NAMES.isdisjoint(source.uses.all_names):
             _warn_of_clocks(source)
         if source.is_users and walk.seen.sets and _orders_texts(source):
             Risk.TEXT_ORDER.warn(source.label)
     if id(hash) in walk.numbers and (walk is function or id(hash) not in function.numbers):
         Risk.HASH.warn(name)
     for value in walk.kept[len(function.kept) if walk is not function else 0 :]:
-        if (
-            type(value) is BuiltinMethodType
-            and value.__name__ in source_clocks.PRESENT
-            and _is_called(value, walk)
-        ):
+        if type(value) is BuiltinMethodType and value.__name__ in clocks.PRESENT and _is_called(value, walk):
             Risk.DATE.warn(name)
     values = (step[-1] for step in walk.steps if step[0] in (container.GLOBAL, container.FILL))
     if any(map(has_hash, (data, *values))) and (
@@ -80,7 +76,7 @@ def _has_moment(value: Any, depth: int = 0) -> bool:
     if depth and type(value) in (list, tuple, dict):
         items = islice(value.values() if type(value) is dict else value, 16)
         return any(_has_moment(item, depth - 1) for item in items)
-    return type(value) in (int, float) and source_clocks.EPOCH_SECONDS_MIN <= value < 1 << 31
+    return type(value) in (int, float) and clocks.EPOCH_SECONDS_MIN <= value < 1 << 31
 
 
 def _warn_of_clocks(source: Source) -> None:
@@ -94,9 +90,9 @@ def _warn_of_clocks(source: Source) -> None:
 @lru_cache(maxsize=1024)
 def _clock_risks(text: str, classes: frozenset[str], moments: frozenset[str], zone: object) -> list[Risk]:
     tree = parse_quietly(text)
-    if source_clocks.reads_date(tree, classes, moments):
+    if clocks.reads_date(tree, classes, moments):
         return [Risk.DATE]
-    return [Risk.LOCAL_ZONE] if source_clocks.uses_local_zone(tree) else []
+    return [Risk.LOCAL_ZONE] if clocks.uses_local_zone(tree) else []
 
 
 def _is_called(method: BuiltinMethodType, walk: FunctionCapture) -> bool:

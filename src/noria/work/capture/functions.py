@@ -15,9 +15,13 @@ from types import CellType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture import recipes, source, source_edits
+from noria.work.capture import recipes, source
+from noria.work.capture.analysis import edits
+from noria.work.capture.analysis.error_numbers import exposes_errno
+from noria.work.capture.analysis.positions import renames_source
+from noria.work.capture.analysis.uses import BodyImport
+from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.class_recipes import annotations_of
-from noria.work.capture.error_numbers import exposes_errno
 from noria.work.capture.origins import (
     CannotTravel,
     Origin,
@@ -32,9 +36,6 @@ from noria.work.capture.origins import (
 )
 from noria.work.capture.recipes import Recipe, StepRef
 from noria.work.capture.source import FunctionSource, SourceMissing
-from noria.work.capture.source_positions import renames_source
-from noria.work.capture.source_uses import BodyImport
-from noria.work.capture.source_warnings import Risk
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.survey import Source, attempt
 from noria.work.guest import container
@@ -159,7 +160,7 @@ def _add_source(
         cells.append(graph.numbers[id(cell)])
     file, line = recipes.SENT_FROM.get(code) or (graph.file_name(home, code.co_filename), extract.line)
     if is_users(home, graph) and renames_source(extract.uses.names, function.__globals__):
-        graph.traits |= {source_edits.PASSES_POSITIONS}
+        graph.traits |= {edits.PASSES_POSITIONS}
     text = _edit(graph, extract.text) if is_users(home, graph) else extract.text
     inner = (extract.code_name, file, line, text, code.co_freevars, tuple(cells))
     number = graph.add((container.FUNCTION, home_number, function.__name__, qualified, *inner), function)
@@ -183,10 +184,10 @@ def _add_source(
 
 def _edit(graph: FunctionCapture, text: str) -> str:
     """Return the text of a user's function with its checks, and add the steps that these need."""
-    graph.traits |= source_edits.traits(text)
-    graph.introspection |= source_edits.shared_values(graph.traits)
-    text = source_edits.edited(text, graph.hints.introspection.intersection(source_edits.SHARED))
-    for install, argument in source_edits.checks_of(text):
+    graph.traits |= edits.traits(text)
+    graph.introspection |= edits.shared_values(graph.traits)
+    text = edits.edited(text, graph.hints.introspection.intersection(edits.SHARED))
+    for install, argument in edits.checks_of(text):
         if id(GUEST_CHECK(install)) not in graph.numbers:
             graph.add_call("the checks", "", GUEST_CHECK(install), argument)
     return text

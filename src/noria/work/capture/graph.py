@@ -29,8 +29,9 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.work import extend_guest, tuple_guest
-from noria.work.capture import recipes, source_edits
+from noria.work.capture import recipes
 from noria.work.capture.aliases import Aliases
+from noria.work.capture.analysis import edits
 from noria.work.capture.buffers import Buffers
 from noria.work.capture.classes import add_class_metadata, visit_class
 from noria.work.capture.data_writer import CyclicValue, DataWriter, Seen, SharingWriter
@@ -67,7 +68,7 @@ from noria.work.capture.toolz import visit_cytoolz
 from noria.work.guest import container
 from noria.work.guest.container import Step
 from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
-from noria.work.results_text import results_text
+from noria.work.preludes.results_text import results_text
 from noria.work.science_guest.records import ResultTuple
 
 APPEND_ONLY: Final = (
@@ -106,7 +107,7 @@ class WalkHints:
     shared: dict[int, object] = field(default_factory=dict)
     """Objects with more than one reference, by `id`."""
     introspection: frozenset[str] = frozenset()
-    """The metadata that the code reads (`source_uses.INTROSPECTION`), and keys of `source_edits.SHARED`."""
+    """The metadata that the code reads (`source_uses.INTROSPECTION`), and keys of `edits.SHARED`."""
 
 
 class FunctionCapture:
@@ -131,7 +132,7 @@ class FunctionCapture:
         self.seen = Seen(hints.shared)
         self.introspection: set[str] = set()
         self.traits: frozenset[str] = frozenset()
-        """The `source_edits.traits` of the user's functions so far."""
+        """The `edits.traits` of the user's functions so far."""
         self.steps: list[Step] = []
         self.first = 0
         """The step number of ``steps[0]``. Steps for arguments continue after those of the function."""
@@ -305,11 +306,9 @@ class FunctionCapture:
                 self.needs_extended_results = True
                 self.add_call("results", "", hook)
         self.translate_errors()
-        if {id(set), id(frozenset)} & self.numbers.keys() or any(
-            map(source_edits.may_differ, self.seen.sets)
-        ):
+        if {id(set), id(frozenset)} & self.numbers.keys() or any(map(edits.may_differ, self.seen.sets)):
             self.traits |= {"passes a set"}
-            self.introspection |= source_edits.shared_values(self.traits)
+            self.introspection |= edits.shared_values(self.traits)
         self.expect_added_attributes()
         if self.needs_extended_results and id(EXTEND) not in self.numbers:
             self.add_call("results", "", EXTEND, results_text())

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.work import restore_guest
-from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.origins import SCIENCE_RUNTIME, CannotTravel
 from noria.work.capture.recipes import guest_function
 from noria.work.guest import container
 from noria.work.guest.decoder import MalformedValue
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 
 if TYPE_CHECKING:
     from noria.work.capture.graph import FunctionCapture

@@ -20,15 +20,16 @@ from typing import Final
 from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
 from noria.work import extend_guest, script_guest, script_results_guest
-from noria.work.capture import archive, source_edits
+from noria.work.capture import archive
+from noria.work.capture.analysis import edits
+from noria.work.capture.analysis.clocks import reads_date
+from noria.work.capture.analysis.warnings import SEEDERS, Risk, has_hash, risks_of
 from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
 from noria.work.capture.recipes import StepRef, encode_with_refs
-from noria.work.capture.source_clocks import reads_date
-from noria.work.capture.source_warnings import SEEDERS, Risk, has_hash, risks_of
 from noria.work.guest import container
-from noria.work.patch_code import patch_steps
-from noria.work.results_text import results_text
-from noria.work.streams import KeyWriter, may_draw
+from noria.work.preludes.patch_code import patch_steps
+from noria.work.preludes.results_text import results_text
+from noria.work.preludes.streams import KeyWriter, may_draw
 
 SOURCE_BYTES_MAX: Final = 8 << 20
 """Maximum total size of a script and its modules."""
@@ -98,8 +99,8 @@ class Script:
             )
         if f"async {name}" in self.names:
             raise ScriptError(f"{name!r} of {self.file} is asynchronous: make it a plain function")
-        traits = {trait for _, text in self.sources.values() for trait in source_edits.traits(text)}
-        edit = partial(source_edits.edited, shared=source_edits.shared_values(traits))
+        traits = {trait for _, text in self.sources.values() for trait in edits.traits(text)}
+        edit = partial(edits.edited, shared=edits.shared_values(traits))
         sources = {key: (home + file, edit(text)) for key, (file, text) in self.sources.items()}
         module = self.module
         if self.runtime == SCIENCE_RUNTIME:
@@ -115,7 +116,7 @@ class Script:
         )
         if any(USES_SYSTEM.search(text) for _, text in self.sources.values()):
             steps += _call_steps(len(steps), extend_guest.extend, "<noria errors>", results_text())
-        for install, argument in source_edits.checks_of("".join(text for _, text in sources.values())):
+        for install, argument in edits.checks_of("".join(text for _, text in sources.values())):
             steps += _call_steps(len(steps), install, "<noria checks>", argument)
         if self.runtime == SCIENCE_RUNTIME:
             steps += patch_steps(len(steps))

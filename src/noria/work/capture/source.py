@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture.source_uses import Uses, uses_of
+from noria.work.capture.analysis.uses import Uses, uses_of
 from noria.work.guest.loader import ANNOTATIONS_AS_TEXT, find_code
 
 PRIVATE: Final = re.compile(r"(?<!\w)__\w*[^\W_]_?(?!\w)")

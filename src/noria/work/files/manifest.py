@@ -20,7 +20,7 @@ from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.files.paths import InvalidPath, check_paths
-from noria.work.ids import BlobId, ProgramId, blob_id
+from noria.work.units.ids import BlobId, ProgramId, blob_id
 
 FolderId: TypeAlias = BlobId
 """The blob id of a manifest."""

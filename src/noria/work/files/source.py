@@ -12,7 +12,7 @@ from pathlib import Path
 from noria._core import MachineFailure
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.files.manifest import Folder
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 
 class ChunkUnavailable(MachineFailure):

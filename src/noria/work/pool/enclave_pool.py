@@ -24,7 +24,7 @@ from noria.work.pool.enclave_connection import EnclaveConnection, EnclaveRefused
 from noria.work.pool.handle import Loading, Outcome, ProgramSource, WorkerLost
 from noria.work.pool.threads import QUEUE_BYTES, QUEUE_UNITS, PoolState, PoolStats
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.sealing import KEY_BYTES
+from noria.work.units.sealing import KEY_BYTES
 
 __all__ = ["EnclavePool", "EnclaveQuote", "EnclaveRefused"]
 

@@ -22,12 +22,12 @@ from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 from noria.primitives.types import FUEL_MAX, Hash32
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId, ProgramId
 from noria.work.pool import channel
 from noria.work.pool.channel import Channel, ChannelClosed, Frame, MalformedFrame
 from noria.work.pool.prompts import PromptReuse
-from noria.work.receipts import InvalidReceipt, Status, status_of
-from noria.work.sealing import JobKey
+from noria.work.units.ids import BlobId, ProgramId
+from noria.work.units.receipts import InvalidReceipt, Status, status_of
+from noria.work.units.sealing import JobKey
 
 START: Final = (
     "import sys; sys.path.insert(0, sys.argv.pop(1)); from noria.work.pool.process import main; main()"

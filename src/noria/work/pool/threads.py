@@ -16,15 +16,15 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from noria._core import MachineFailure
+from noria.primitives.concurrency.interpreter_exit import interruptible
 from noria.primitives.errors import Error
-from noria.primitives.interpreter_exit import interruptible
 from noria.primitives.types import UINT64_MAX
-from noria.work.ids import InvalidFuelLimit
 from noria.work.pool import prompts
 from noria.work.pool.channel import PART_BYTES_MAX
 from noria.work.pool.handle import ListenerFailed, Loading, Outcome, Worker, WorkerLost, WorkerProcess
 from noria.work.pool.unit_future import UnitFuture
-from noria.work.receipts import Status
+from noria.work.units.ids import InvalidFuelLimit
+from noria.work.units.receipts import Status
 
 LOGGER: Final = logging.getLogger("noria.workers")
 

@@ -9,11 +9,11 @@ from typing import Generic, Protocol, TypeVar
 
 from noria.work.files.manifest import folder_program
 from noria.work.files.source import FolderSource
-from noria.work.ids import BlobId, UnitId, blob_id, unit_id
 from noria.work.pool.handle import OnOutput, Outcome, ProgramSource, Worker
 from noria.work.pool.prompts import PromptReuse
-from noria.work.receipts import Status
-from noria.work.sealing import JobKey
+from noria.work.units.ids import BlobId, UnitId, blob_id, unit_id
+from noria.work.units.receipts import Status
+from noria.work.units.sealing import JobKey
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from noria.work.functions import SCIENCE, Call
-from noria.work.patch_code import packed_modules
+from noria.work.preludes.patch_code import packed_modules
 from noria.work.results.notices import SandboxWarning
 from noria.work.science_patches.intent import ARRAY, marks
 

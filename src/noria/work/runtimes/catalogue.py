@@ -11,8 +11,8 @@ from typing import Final
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from noria.work.ids import ProgramId
 from noria.work.runtimes.errors import UnknownRuntime
+from noria.work.units.ids import ProgramId
 
 SCIENCE: Final = "python-science"
 NAMES: Final = ("python", SCIENCE)

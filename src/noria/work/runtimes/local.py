@@ -14,11 +14,10 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from noria._core import CacheFailure, MachineFailure, Sandbox
-from noria.primitives.daemon_calls import call_in_daemon
+from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.disk.file_lock import wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.work.folders import compiled_folder, runtimes_folder
-from noria.work.ids import PROGRAM_TAG, ProgramId, id_of_file, program_id
 from noria.work.runtimes.catalogue import SCIENCE, RuntimePin, guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.errors import (
@@ -33,6 +32,7 @@ from noria.work.runtimes.errors import (
 from noria.work.runtimes.memory import require_memory
 from noria.work.runtimes.progress import Progress, stderr_progress
 from noria.work.runtimes.snapshot import build, recorded_calls
+from noria.work.units.ids import PROGRAM_TAG, ProgramId, id_of_file, program_id
 
 T = TypeVar("T")
 

@@ -16,13 +16,13 @@ from importlib.resources import files
 from pathlib import Path
 
 from noria.work.folders import runtimes_folder
-from noria.work.ids import program_id
 from noria.work.runtimes.catalogue import guest_hash, pinned
 from noria.work.runtimes.download import download
 from noria.work.runtimes.licences import licences_path, pack_licences
 from noria.work.runtimes.local import fetch_and_build, locked, store
 from noria.work.runtimes.progress import stderr_progress
 from noria.work.runtimes.snapshot import build, calls_path
+from noria.work.units.ids import program_id
 
 
 def main() -> None:

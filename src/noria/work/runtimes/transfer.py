@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from noria.primitives.disk.files import atomic_file
-from noria.work.ids import program_id
 from noria.work.runtimes.catalogue import NAMES, RuntimePin, pinned
 from noria.work.runtimes.errors import BadRuntimeFile, RuntimeDamaged
 from noria.work.runtimes.licences import licences_path
 from noria.work.runtimes.local import MODULE_MAX, Runtime, install_from, installed, module_path
 from noria.work.runtimes.progress import Progress
+from noria.work.units.ids import program_id
 
 LICENCES_MAX: Final = 16 << 20
 """Maximum size of everything after the module, in bytes."""

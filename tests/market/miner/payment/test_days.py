@@ -4,9 +4,9 @@ import sqlite3
 import time
 from contextlib import closing
 
-from noria.market.miner.journal import open_journal
-from noria.market.miner.journal_records import update_income
 from noria.market.miner.payment.days import DaySums, add_block
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.journal_records import update_income
 from tests.compatibility.make_stored import make_miner_journal
 from tests.compatibility.stored import CHAIN, MINERS
 

@@ -11,7 +11,7 @@ from noria.bindings.market.values import JobState
 from noria.bindings.typed_data import sign_voucher
 from noria.market.messages import Allow
 from noria.market.miner.assignment import UNRELEASED_MAX
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 from tests.market.miner.fake_chain import BOSS, DOMAIN, PRICE
 from tests.market.miner.world import STRANGER, Miner, Requester, declined
 from tests.work.modules import turns

@@ -13,7 +13,6 @@ from structlog.testing import capture_logs
 from noria.bindings.market.values import JobState
 from noria.market.messages import Approval
 from noria.market.miner.admission import Declined
-from noria.market.miner.journal import JournalForeign, open_journal
 from noria.market.miner.payment.batching import (
     APPROVAL_WAIT_BLOCKS,
     COMMIT_GAS,
@@ -30,9 +29,10 @@ from noria.market.miner.payment.settlement import (
     TOO_LATE,
     Settler,
 )
+from noria.market.miner.storage.journal import JournalForeign, open_journal
 from noria.primitives.types import Address, Hash32
-from noria.work.batches import verify_draw
-from noria.work.ids import ProgramId
+from noria.work.units.batches import verify_draw
+from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
 from tests.market.miner.fake_chain import MINER, PRICE, ROOT, RULES
 from tests.market.miner.world import STRANGER, Miner, Requester, a_miner, declined
@@ -394,7 +394,7 @@ async def test_a_journal_that_cannot_be_written_releases_nothing(miner: Miner, e
 async def test_a_miner_continues_when_its_full_disk_has_space_again(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("noria.market.miner.journal.RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("noria.market.miner.storage.journal.RETRY_SECONDS", 0.01)
     miner.chain.open(program=echo)
     requester, database = Requester(miner, echo), miner.journal._write_to
     await requester.hello()

@@ -36,9 +36,9 @@ from noria.market.requester.job_config import JobTerms
 from noria.market.requester.units import AssignmentEvents, Replica, UnitState, WorkUnit, make_part
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.types import FUEL_MAX, ZERO_HASH
-from noria.work.batches import build_batch
-from noria.work.ids import blob_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import build_batch
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Receipt, Status
 from tests.market.requester.fakes import DOMAIN, PROGRAM, ROOT, RULES, key_of
 
 MINER, SESSION = key_of(1), key_of(2)

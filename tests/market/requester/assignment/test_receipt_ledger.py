@@ -8,9 +8,9 @@ from noria.bindings.typed_data import approval_digest, signer_of
 from noria.market.messages import Approval, BatchOffer
 from noria.market.requester.assignment.receipt_ledger import EXTRA_BATCHES, ReceiptLedger
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
-from noria.work.batches import build_batch, verify
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import build_batch, verify
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Receipt, Status
 from tests.market.requester.fakes import DOMAIN, PROGRAM, ROOT, key_of
 
 MINER, SESSION = key_of(1), key_of(2)

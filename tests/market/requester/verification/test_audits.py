@@ -20,8 +20,8 @@ from noria.market.requester.verification.audits import PROBATION_UNITS, audit_pr
 from noria.market.requester.verification.evidence import INPUT_BYTES_MAX, PER_ASSIGNMENT_MAX
 from noria.market.requester.verification.verified_result import Reviser
 from noria.primitives.disk import spool
-from noria.work.ids import blob_id, unit_id
-from noria.work.receipts import Status
+from noria.work.units.ids import blob_id, unit_id
+from noria.work.units.receipts import Status
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import PRICE, Behaviour, FakeMiner, TruthfulRuns, truth
 from tests.market.requester.jobs import running_job

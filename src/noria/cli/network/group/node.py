@@ -28,7 +28,7 @@ from noria.node.group.payer import Payer
 from noria.node.group.ports import listen
 from noria.node.group.reception import Reception
 from noria.node.storage.node_folder import NodeFolder
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.error_text import describe
 from noria.primitives.errors import OperationError
 from noria.rpc.methods.group import group_registry

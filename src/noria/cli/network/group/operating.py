@@ -20,7 +20,6 @@ from noria.cli.network.group.leaving import StillVoting, confirm_loss, leave_vot
 from noria.cli.network.group.output import say
 from noria.cli.network.upgrade.advice import coming_forks, fork_problems
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.node_access import answering_url
 from noria.cli.shared.output import warn
 from noria.client.providers.rpc_access import RpcAccess
@@ -31,6 +30,7 @@ from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of
 from noria.primitives.text import one_line
 
 

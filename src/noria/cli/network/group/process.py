@@ -32,12 +32,12 @@ from noria.cli.network.group.service import Autostart
 from noria.cli.network.group.using import admit_own_accounts, select_own_network
 from noria.cli.network.reporter_programs import with_programs
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import warn
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import Hash32
 

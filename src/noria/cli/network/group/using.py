@@ -15,7 +15,6 @@ from noria.cli.job.quotes import ASKED_MAX, read_offers
 from noria.cli.mining.folder import NODE, read_account
 from noria.cli.network.group.folder import Member
 from noria.cli.network.group.output import Progress, say
-from noria.cli.shared.formatting import count_of, short_amount
 from noria.cli.shared.output import warn
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
@@ -33,6 +32,7 @@ from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_time
 from noria.primitives.types import Wei

@@ -19,12 +19,12 @@ from noria.cli.network.group.output import Progress, say
 from noria.cli.network.upgrade.choosing import agreed, outcome, with_time, without_coming
 from noria.cli.network.upgrade.members import Answer, ask_members
 from noria.cli.network.upgrade.stored import StoredChain, confirm_resync, one_at_a_time
-from noria.cli.shared.formatting import count_of
 from noria.cli.shared.output import warn
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import missing_forks, upgrades_of
 from noria.node.group.messages import PEERS_MAX
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 
 HALTED_SECONDS: Final = 3_600

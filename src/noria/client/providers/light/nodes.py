@@ -25,9 +25,9 @@ from noria.network.peers import PeerId
 from noria.network.rate_limit import RateLimit
 from noria.network.topics import chain_topics
 from noria.network.transport import TransportProtocol
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.staggered import STAGGER_SECONDS, AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.primitives.staggered import STAGGER_SECONDS, AllFailed, first_success
 from noria.primitives.types import Hash32
 
 NODES: Final = 3

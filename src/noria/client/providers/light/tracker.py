@@ -20,7 +20,7 @@ from noria.light.messages import PAGE_HEADERS, GetHeaders, GetPayload, Headers, 
 from noria.network.first_checkpoint import establish
 from noria.network.peers import PeerId
 from noria.network.steps import Findings, StepFollower
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 
 START_SECONDS: Final = 50.0
 CONNECT_SECONDS: Final = 15.0

@@ -11,16 +11,16 @@ import structlog
 
 from noria.chain.work_archive import ArchivedUnit, WorkArchive
 from noria.market.messages import BlobPart, BytesPart
-from noria.market.miner.journal import MinerJournal
-from noria.market.miner.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.storage.journal import MinerJournal
+from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import ReceiptSigner
-from noria.market.miner.upload_store import UploadStore
 from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
-from noria.work.batches import Batch, build_batch
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.ids import BlobId, ProgramId, UnitId
-from noria.work.receipts import Receipt, status_of
+from noria.work.units.batches import Batch, build_batch
+from noria.work.units.ids import BlobId, ProgramId, UnitId
+from noria.work.units.receipts import Receipt, status_of
 
 _PARTS: Final = msgspec.msgpack.Decoder(list[BytesPart | BlobPart])
 _log = structlog.get_logger(__name__)

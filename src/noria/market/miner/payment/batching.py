@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from noria.work.batches import BATCH_RECEIPTS_MAX
+from noria.work.units.batches import BATCH_RECEIPTS_MAX
 
 COMMIT_GAS: Final = 190_000
 """Gas to commit, pay and credit a batch. A miner's very first batch needs more, but within `GAS_MARGIN`."""

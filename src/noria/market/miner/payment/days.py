@@ -12,7 +12,7 @@ from datetime import date, timedelta
 from typing import Any, Final, NamedTuple
 
 from noria.bindings.market.values import split_price
-from noria.market.miner.journal_records import Statement
+from noria.market.miner.storage.journal_records import Statement
 
 _COLUMNS: Final = ("price", "royalty", "state", "earned", "paid", "gas", "fuel", "next_index")
 _TODAY: Final = "date('now', 'localtime')"

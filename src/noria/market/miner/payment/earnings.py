@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from noria.market.miner.assignment import Assignment
-from noria.market.miner.journal_records import AssignmentRecord
+from noria.market.miner.storage.journal_records import AssignmentRecord
 from noria.primitives.types import Address, Wei
 
 

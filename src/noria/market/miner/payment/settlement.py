@@ -20,11 +20,9 @@ from noria.bindings.access import CallReverted, TransactionResult
 from noria.bindings.market.calls import LIST_MAX
 from noria.bindings.market.values import FUEL_MAX, Job, JobState, SettledBatch
 from noria.market.messages import Approval, BatchOffer
-from noria.market.miner import journal_records
 from noria.market.miner.admission import is_approved
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.context import MinerContext
-from noria.market.miner.journal_records import BatchRecord, ReceiptRecord
 from noria.market.miner.payment.batch_archive import NotArchived
 from noria.market.miner.payment.batching import (
     BatchAction,
@@ -35,9 +33,11 @@ from noria.market.miner.payment.batching import (
     next_action,
     pay_gas,
 )
+from noria.market.miner.storage import journal_records
+from noria.market.miner.storage.journal_records import BatchRecord, ReceiptRecord
 from noria.market.miner.terms import agreement_hash
 from noria.primitives.types import Hash32, Signature
-from noria.work.batches import BATCH_RECEIPTS_MAX, Batch
+from noria.work.units.batches import BATCH_RECEIPTS_MAX, Batch
 
 APPROVE_BLOCKS: Final = 64
 """A late approval is worth a transaction only if the challenge period is longer than this."""

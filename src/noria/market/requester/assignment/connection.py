@@ -27,9 +27,9 @@ from noria.market.requester.verification.claim_checks import Claimant, InvalidCl
 from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
+from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.primitives.staggered import AllFailed, first_success
-from noria.work.ids import BlobId, ProgramId
+from noria.work.units.ids import BlobId, ProgramId
 
 Answer = TypeVar("Answer")
 

@@ -12,10 +12,10 @@ from noria.market.messages import FOLDER_REFUSED, NO_ROOM, MalformedWorkMessage,
 from noria.market.requester.assignment.connection import FOLDER_KIND, Connection, MinerRefused, put_blob
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.verification.claim_checks import Claimant
-from noria.primitives.background import loop_time, stop_tasks
+from noria.primitives.concurrency.background import loop_time, stop_tasks
 from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 IN_FLIGHT_MAX: Final = 8
 IN_FLIGHT_BYTES_MAX: Final = 4 << 20

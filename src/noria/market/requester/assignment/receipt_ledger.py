@@ -13,8 +13,8 @@ from noria.market.requester.verification.claim_checks import Claimant, InvalidCl
 from noria.market.requester.verification.verified_result import InclusionProof
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
-from noria.work.batches import Batch
-from noria.work.receipts import Receipt
+from noria.work.units.batches import Batch
+from noria.work.units.receipts import Receipt
 
 APPROVALS_MAX: Final = 64
 INDEX_AHEAD_MAX: Final = 4_096

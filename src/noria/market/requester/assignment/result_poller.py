@@ -15,7 +15,7 @@ from noria.market.requester.assignment.connection import (
     fetch_output,
 )
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
-from noria.primitives.background import BackgroundTasks, stop_tasks
+from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
 POLLS_MAX: Final = 4
 """Maximum number of polls in flight. The miner answers all but the newest immediately."""

@@ -24,8 +24,8 @@ from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.confidential.key_sender import KeySender
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
-from noria.primitives.background import race
 from noria.primitives.backoff import Backoff
+from noria.primitives.concurrency.background import race
 
 RETRY_SECONDS: Final = (0.2, 10.0)
 """First and longest delay before reconnecting."""

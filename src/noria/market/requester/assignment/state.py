@@ -33,7 +33,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId
+from noria.work.units.ids import BlobId
 
 REORDER_SECONDS: Final = 0.25
 """Delay before repeating an order that the miner refused temporarily."""

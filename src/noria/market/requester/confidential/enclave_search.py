@@ -28,8 +28,8 @@ from noria.market.requester.assignment.connection import (
 from noria.market.requester.errors import NoEnclave, plain_text
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
-from noria.work.ids import ProgramId
 from noria.work.runtimes import SCIENCE, pinned
+from noria.work.units.ids import ProgramId
 
 ASKED_AT_ONCE: Final = 64
 ASKED_MAX: Final = 256

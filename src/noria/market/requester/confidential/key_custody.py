@@ -19,8 +19,8 @@ from noria.market.messages import Attestation, Result
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.types import Address
-from noria.work.ids import ProgramId
-from noria.work.sealing import JobKey, SealBroken
+from noria.work.units.ids import ProgramId
+from noria.work.units.sealing import JobKey, SealBroken
 
 DELIVERIES_MAX: Final = 8
 """Each delivery lets a host repeat its units a few times, and repetition sharpens side channels."""

@@ -13,7 +13,7 @@ from noria.market.requester.units import Part, make_part
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.files.source import FolderSource
-from noria.work.sealing import CLOSING_PART_BYTES, DATA_BYTES_MAX, JobKey, sealed_part_bytes
+from noria.work.units.sealing import CLOSING_PART_BYTES, DATA_BYTES_MAX, JobKey, sealed_part_bytes
 from noria.work.workers import Outcome
 
 FOLDERS_MAX: Final = 4

@@ -30,7 +30,7 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import JobView
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.addresses import checksum_address
-from noria.primitives.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address
 
 A = TypeVar("A", bound=DirectedAssignment)

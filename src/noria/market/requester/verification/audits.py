@@ -9,7 +9,7 @@ from secrets import SystemRandom
 from typing import Final
 
 from noria.market.requester.units import AssignmentLink, Replica, UnitCounts, UnitState, receipt_key
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 
 PROBATION_UNITS: Final = 10
 """All of a miner's results are audited until this many are confirmed or pending."""

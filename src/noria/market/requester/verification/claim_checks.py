@@ -11,9 +11,9 @@ from noria.market.requester.verification.verified_result import InclusionProof, 
 from noria.primitives.errors import Error
 from noria.primitives.keys import InvalidKey, recover_address
 from noria.primitives.types import ZERO_HASH, Address, Hash32, Signature, Wei
-from noria.work.batches import Batch, BatchError, build_batch
-from noria.work.ids import BlobId, UnitId, blob_id
-from noria.work.receipts import FuelMismatch, Receipt, ReceiptError, WeightRules, check_fuel, status_of
+from noria.work.units.batches import Batch, BatchError, build_batch
+from noria.work.units.ids import BlobId, UnitId, blob_id
+from noria.work.units.receipts import FuelMismatch, Receipt, ReceiptError, WeightRules, check_fuel, status_of
 
 
 class InvalidClaim(Error):

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from noria.primitives.types import Signature
-from noria.work.ids import ProgramId
-from noria.work.receipts import Receipt, decode_receipt
+from noria.work.units.ids import ProgramId
+from noria.work.units.receipts import Receipt, decode_receipt
 
 INPUT_BYTES_MAX: Final = 120 << 10
 """The court accepts no larger input, so none is kept."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from noria.market.requester.units import Part, ResultKey, UnitState, WorkUnit, receipt_key
 from noria.market.requester.verification.evidence import INPUT_BYTES_MAX, LOCAL, MAJORITY, UNDECIDED, Evidence
 from noria.market.requester.verification.verified_result import SignedReceipt
-from noria.work.ids import ProgramId
+from noria.work.units.ids import ProgramId
 
 
 def receipts_of(state: UnitState, unit: WorkUnit) -> list[tuple[int, SignedReceipt]]:

@@ -16,7 +16,7 @@ from noria.market.requester.units import WorkUnit
 from noria.work.files.source import FolderSource
 from noria.work.pool.prompts import PromptReuse
 from noria.work.runtimes.memory import total_memory_bytes
-from noria.work.sealing import JobKey
+from noria.work.units.sealing import JobKey
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 PROMPT_BYTES_MAX: Final = 1 << 30

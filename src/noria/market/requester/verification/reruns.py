@@ -16,7 +16,7 @@ from noria.market.requester.verification.verified_result import Rerun, Reviser, 
 from noria.primitives.disk.spool import Extent, Spool
 from noria.primitives.types import Address
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.ids import BlobId, ProgramId, blob_id
+from noria.work.units.ids import BlobId, ProgramId, blob_id
 from noria.work.workers import Outcome
 
 RUNNING_MAX: Final = 256

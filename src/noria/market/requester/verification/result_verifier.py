@@ -25,7 +25,7 @@ from noria.market.requester.verification.local_execution import LocalExecution, 
 from noria.market.requester.verification.reruns import Reruns, ReturnedUnit
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.work.files.source import ChunkUnavailable
-from noria.work.receipts import Status
+from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
 LOGGER: Final = logging.getLogger("noria.jobs")

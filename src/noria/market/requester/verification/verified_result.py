@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 from noria.market.enclaves.evidence import EnclaveProof
 from noria.primitives.types import Hash32, Signature, Wei
-from noria.work.batches import BatchCommitment, ReceiptProof
 from noria.work.files.manifest import FolderId
-from noria.work.ids import BlobId, ProgramId, UnitId
-from noria.work.receipts import Receipt, Status
+from noria.work.units.batches import BatchCommitment, ReceiptProof
+from noria.work.units.ids import BlobId, ProgramId, UnitId
+from noria.work.units.receipts import Receipt, Status
 from noria.work.workers import Outcome
 
 

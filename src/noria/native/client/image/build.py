@@ -13,6 +13,7 @@ from types import CodeType
 from typing import Any, Final, TypeAlias
 
 from noria.client.maps.call_kinds import kind_of
+from noria.native.bootstrap.references import KEPT, LINES, PASSING
 from noria.native.client.image import libraries, package_files, stages
 from noria.native.client.image.layer import Layer, Stage
 from noria.native.client.image.notices import Notices
@@ -26,9 +27,8 @@ from noria.native.client.image.statements import Statement, statements_of
 from noria.native.client.image.uses import scan
 from noria.native.client.image.walk import Walk
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX, Parcel, too_large
-from noria.native.kit.references import KEPT, LINES, PASSING
-from noria.work.call_setup import NO_SETUP, CallSetup
 from noria.work.capture.origins import CannotTravel
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 
 History: TypeAlias = tuple[frozenset[Variable], ...]
 """The variables in each kept layer of an image."""

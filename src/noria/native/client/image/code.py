@@ -20,6 +20,7 @@ from types import (
 )
 from typing import Any, Final, NamedTuple
 
+from noria.native.bootstrap import modules, rebuild
 from noria.native.client.image import reducers
 from noria.native.client.image.instances import is_python_class
 from noria.native.client.image.origins import SCRIPT, Way, is_global, module_of, namespace
@@ -28,7 +29,6 @@ from noria.native.client.image.reducers import CACHED, Reduced
 from noria.native.client.image.uses import Chain, Uses, scan
 from noria.native.client.image.walk import ATOMS, Put, Walk, is_ipythons_open
 from noria.native.client.pickling import CODE, is_library_code
-from noria.native.kit import modules, rebuild
 from noria.work.capture.source import cell_name
 
 FUNCTIONS_MAX: Final = 1 << 14

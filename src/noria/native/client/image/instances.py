@@ -12,8 +12,8 @@ from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any, Final, NamedTuple
 
+from noria.native.bootstrap import rebuild
 from noria.native.client.image.reducers import Reduced
-from noria.native.kit import rebuild
 
 IMMUTABLE_TYPE: Final = 1 << 8
 HEAP_TYPE: Final = 1 << 9

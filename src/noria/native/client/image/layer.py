@@ -18,6 +18,7 @@ from types import (
 )
 from typing import Any, Final, TypeAlias
 
+from noria.native.bootstrap import copies, misses, rebuild, references
 from noria.native.client.image import instances, reducers
 from noria.native.client.image.code import is_by_value, reduce_code
 from noria.native.client.image.instances import is_python_class
@@ -27,7 +28,6 @@ from noria.native.client.image.reducers import Reduced
 from noria.native.client.image.sink import Sink, TooLarge
 from noria.native.client.image.walk import Put, Walk
 from noria.native.client.pickling import CODE, reason_of
-from noria.native.kit import copies, misses, rebuild, references
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import Pickled
 

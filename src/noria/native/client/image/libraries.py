@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
+from noria.native.bootstrap import settings
 from noria.native.client import imports
 from noria.native.client.image.origins import Way
 from noria.native.client.image.plan import Plan, Reach, Uncopyable, Variable
 from noria.native.client.image.statements import Statement, top_level_calls
 from noria.native.client.pickling import Parcel
-from noria.native.kit import settings
 from noria.work.capture.library_changes import (
     ASSIGNMENT,
     HARMLESS,
@@ -47,7 +47,7 @@ def arguments_of(reach: Reach) -> list[str]:
 
 
 def settings_of(plan: Plan, reach: Reach) -> dict[str, Any]:
-    """Return the current settings of the libraries that a call uses. See `noria.native.kit.settings`."""
+    """Return the settings of the libraries that a call uses. See `noria.native.bootstrap.settings`."""
     names = []
     if "decimal" in reach.libraries:
         names.append(settings.DECIMAL)

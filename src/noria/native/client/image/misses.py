@@ -8,14 +8,14 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from noria.client.files.errors import FileNotSent
+from noria.native.bootstrap import misses
+from noria.native.bootstrap.references import moved
 from noria.native.client.image.build import Builder
 from noria.native.client.image.origins import SCRIPT, Way, namespace
 from noria.native.client.image.package_files import BYTES_MAX
 from noria.native.client.image.walk import UNNAMED
 from noria.native.client.imports import read_quietly
 from noria.native.client.reports import Miss
-from noria.native.kit import misses
-from noria.native.kit.references import moved
 from noria.work.capture.origins import CannotTravel
 
 NOT_NAMED: Final = "no code of the call names it"

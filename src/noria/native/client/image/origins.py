@@ -11,7 +11,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from noria.native.client import kit
+from noria.native.client import bootstrap
 from noria.native.client.requirements import Origin, Packages, places
 from noria.primitives.errors import InvalidOption
 
@@ -31,7 +31,7 @@ class Way(Enum):
     SOURCE = "source"
     """The jail imports it from its source."""
     NORIA = "noria"
-    """It is a part of Noria that the kit lacks. Its functions are copied one by one."""
+    """It is a part of Noria that the bootstrap lacks. Its functions are copied one by one."""
 
 
 class Origins:
@@ -61,7 +61,7 @@ class Origins:
         if name == SCRIPT:
             return Way.COPY
         if top == "noria":
-            return Way.LIBRARY if name in kit.MODULES else Way.NORIA
+            return Way.LIBRARY if name in bootstrap.MODULES else Way.NORIA
         if top == "cloudpickle" or (top in sys.stdlib_module_names and not _hides_standard_module(top)):
             return Way.LIBRARY
         origin = self.packages.origin(top)

@@ -27,8 +27,8 @@ from typing import Any, Final
 
 import cloudpickle
 
+from noria.native.bootstrap import rebuild, references
 from noria.native.client.image.origins import Origins, Way, is_global, module_of, namespace
-from noria.native.kit import rebuild, references
 from noria.work.capture.origins import SCIENCE_RUNTIME
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.restore_guest import restore_object

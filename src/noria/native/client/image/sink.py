@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from pickle import PickleBuffer
 from typing import Final
 
-from noria.native.kit.references import SECTION
+from noria.native.bootstrap.references import SECTION
 from noria.primitives.errors import Error
 
 LARGE_BYTES: Final = 1 << 20

@@ -6,14 +6,14 @@ import pickle
 import sys
 from typing import NamedTuple
 
+from noria.native.bootstrap.modules import Sources
+from noria.native.bootstrap.references import PACKAGE, SOURCES
 from noria.native.client import imports
 from noria.native.client.image.origins import Way
 from noria.native.client.image.package_files import DataFiles, Packed, pack_installed
 from noria.native.client.image.plan import Plan, Reach
 from noria.native.client.image.sink import section
 from noria.native.client.requirements import Origin, Requirements
-from noria.native.kit.modules import Sources
-from noria.native.kit.references import PACKAGE, SOURCES
 
 
 class Needs(NamedTuple):

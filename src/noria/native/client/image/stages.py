@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from noria.native.bootstrap import rebuild
 from noria.native.client import imports
 from noria.native.client.image.layer import Layer, Stage
 from noria.native.client.image.origins import SCRIPT, Way, namespace
@@ -15,7 +16,6 @@ from noria.native.client.image.sink import LARGE_BYTES
 from noria.native.client.image.statements import Statement
 from noria.native.client.image.walk import IMPORTERS, Put, Walk
 from noria.native.client.pickling import Parcel
-from noria.native.kit import rebuild
 
 LOCATORS: Final = IMPORTERS | {"locate", "instantiate", "get_class", "get_method", "get_object"}
 """The names with which code, also through Hydra or `pydoc`, finds the class that a setting names."""

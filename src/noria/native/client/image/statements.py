@@ -20,13 +20,13 @@ from pathlib import Path, PurePath
 from types import CodeType
 from typing import Any, Final, NamedTuple
 
+from noria.native.bootstrap import rebuild, settings
 from noria.native.client import imports
 from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
 from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
 from noria.native.client.image.uses import Uses, scan
 from noria.native.client.image.walk import Put, Walk, is_light
 from noria.native.client.pickling import CODE
-from noria.native.kit import rebuild, settings
 from noria.work.capture.library_changes import (
     MUTATORS,
     SETTERS,

@@ -16,14 +16,14 @@ from itertools import islice
 from types import BuiltinFunctionType, FunctionType, ModuleType, NoneType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from noria.native.bootstrap import copies, misses, rebuild
+from noria.native.bootstrap.references import global_name
 from noria.native.client import imports
 from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
 from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
 from noria.native.client.image.reducers import is_type_variable
 from noria.native.client.image.uses import SYS_MODULES, Chain, Uses
 from noria.native.client.pickling import CODE
-from noria.native.kit import copies, misses, rebuild
-from noria.native.kit.references import global_name
 from noria.work.capture.state.own_packages import SECRET
 
 NUMBERS: Final = (NoneType, bool, int, float, complex)

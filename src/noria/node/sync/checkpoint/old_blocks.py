@@ -19,7 +19,7 @@ from noria.network.topics import Topics
 from noria.node.sync.checkpoint.messages import protocols
 from noria.node.sync.state.sources import Sources
 from noria.primitives.types import Hash32
-from noria.work.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 
 class OldBlocks:

@@ -17,7 +17,7 @@ from noria.network.transport import TransportProtocol
 from noria.node.sync.state.errors import StateTooLarge
 from noria.node.sync.state.messages import BLOCKS_MAX, PARTS_MAX, decode_items, protocols
 from noria.node.sync.state.sources import Sources
-from noria.primitives.background import stop_tasks
+from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.times import format_duration
 from noria.primitives.types import Hash32
 

@@ -20,7 +20,7 @@ from noria.network.peers import PeerId, penalise
 from noria.network.transport import TransportProtocol
 from noria.node.sync.state.errors import StateUnavailable
 from noria.node.sync.state.messages import GONE
-from noria.primitives.background import loop_time
+from noria.primitives.concurrency.background import loop_time
 
 Stored = TypeVar("Stored")
 

@@ -6,7 +6,7 @@ import ast
 from typing import Final
 
 from noria.primitives.syntax import parse_quietly
-from noria.work.capture.source_warnings import SEEDERS, callee
+from noria.work.capture.analysis.warnings import SEEDERS, callee
 from noria.work.capture.state.survey import Survey
 
 SEEDS: Final = (

@@ -7,8 +7,8 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from noria.work import state_guest
+from noria.work.capture.analysis.state import ENVIRONMENT, Sign
 from noria.work.capture.functions import bind
-from noria.work.capture.source_state import ENVIRONMENT, Sign
 from noria.work.capture.state.caches import send_caches
 from noria.work.capture.state.computed_names import (
     LABEL,

@@ -12,8 +12,8 @@ from types import MethodType
 from typing import Any, Final
 
 from noria.work import state_guest
+from noria.work.capture.analysis.state import Sign
 from noria.work.capture.origins import attribute_of
-from noria.work.capture.source_state import Sign
 from noria.work.capture.state.survey import GUEST, Source, Survey, is_new
 from noria.work.guest import container
 

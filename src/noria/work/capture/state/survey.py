@@ -10,11 +10,11 @@ from functools import cache, cached_property
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.work.call_setup import NO_SETUP, CallSetup
+from noria.work.capture.analysis.uses import Uses
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.recipes import guest_function
-from noria.work.capture.source_uses import Uses
 from noria.work.guest import container
+from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 
 if TYPE_CHECKING:
     from noria.work.capture.graph import FunctionCapture

@@ -1,0 +1,1 @@
+"""What a miner stores: its journal, uploaded inputs and folders, and large outputs."""

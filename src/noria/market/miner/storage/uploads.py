@@ -1,0 +1,468 @@
+"""Storage for uploaded input blobs, folders and programs, and for large outputs.
+
+Each input is pinned for the assignments that use it and released with them. For a folder's chunks, see
+`noria.market.miner.storage.folders`. A piece is on disk when `put` returns, and a complete blob has been
+verified against its id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import AsyncIterator, Iterable, Mapping, Set
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+from noria.market.messages import (
+    BLOBS_MAX,
+    FOLDER_MISSING,
+    FOLDER_REFUSED,
+    NO_ROOM,
+    PIECE_BYTES_MAX,
+    Put,
+    Stored,
+    missing_bits,
+)
+from noria.market.miner.admission import Declined
+from noria.market.miner.storage.folders import FolderStore, HeldFolder
+from noria.market.miner.storage.outputs import OutputStore, is_output_holder
+from noria.primitives.disk.files import write_atomically
+from noria.primitives.types import Hash32
+from noria.work.blobs.errors import BlobMissing, BlobStoreError, DiskFull, QuotaExceeded
+from noria.work.blobs.store import BlobStore
+from noria.work.files.manifest import FOLDER_BYTES_MAX, MANIFEST_BYTES_MAX
+from noria.work.units.ids import BlobId, ProgramId, blob_id, program_id
+from noria.work.workers import ProgramSource
+
+CACHE_BYTES_MAX: Final = 64 << 20
+CACHE_BLOBS_MAX: Final = 16_384
+"""Limits of the in-memory cache for blobs that several units share."""
+PARTIALS_MAX: Final = 8
+"""Most incomplete uploads per assignment."""
+PROGRAMS_MAX: Final = 64
+"""Number of stored programs above which the oldest unused one is evicted."""
+REFUSED_MAX: Final = 1_024
+"""Size of the cache of programs that the sandbox rejected. Evicted programs are checked again."""
+
+
+class UploadStore:
+    """The blobs and programs of a miner's assignments. Use it from one event loop, except as noted.
+
+    Parameters
+    ----------
+    folder
+        Root of the store, created if necessary.
+    quota_bytes
+        Limit for all blobs.
+    pinned
+        Paths of the modules that the chain specification pins.
+    program_bytes_max
+        Size limit for an uploaded program.
+    durable
+        Whether stored blobs survive a power failure.
+    share_bytes
+        Limit for the inputs, folders and large outputs of one assignment; by default a quarter of the quota.
+    folder_bytes_max
+        Size limit for one folder.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        quota_bytes: int,
+        pinned: Mapping[ProgramId, Path],
+        program_bytes_max: int,
+        durable: bool = True,
+        share_bytes: int | None = None,
+        folder_bytes_max: int = FOLDER_BYTES_MAX,
+    ) -> None:
+        self._partials = folder / "partial"
+        self._programs = folder / "programs"
+        for path in (self._partials, self._programs):
+            path.mkdir(parents=True, exist_ok=True)
+        self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
+        self.outputs = OutputStore(self._store)
+        self._folders = FolderStore(self._store, folder_bytes_max)
+        self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
+        self._pinned = pinned
+        self._program_bytes_max = program_bytes_max
+        self._cache: OrderedDict[bytes, bytes] = OrderedDict()
+        self._cached_bytes = 0
+        self._blob_sizes: dict[int, dict[bytes, int]] = {}
+        self._input_bytes: Counter[int] = Counter()
+        self._locks: dict[int, asyncio.Lock] = {}
+        self._sources: dict[bytes, ProgramSource] = {}
+        self._refused: dict[bytes, str] = {}
+
+    def close(self) -> None:
+        """Close the store and leave its contents on disk."""
+        self._folders.close()
+        self._store.close()
+
+    def begin(self, assignment_id: int) -> int:
+        """Activate an assignment; return the generation of its `outputs`."""
+        self._blob_sizes.setdefault(assignment_id, {})
+        self._folders.begin(assignment_id)
+        return self.outputs.begin(assignment_id)
+
+    # ------------------------------------------------------------ uploads
+
+    async def put(self, assignment_id: int, request: Put, programs: Set[bytes]) -> Stored:
+        """Store one piece of a blob, a manifest or a program.
+
+        Parameters
+        ----------
+        assignment_id
+            Journal id of the uploading assignment.
+        request
+            The piece. The caller checks that a program is the one that the job names.
+        programs
+            Ids of the programs in use, which must not be evicted.
+
+        Raises
+        ------
+        Declined
+            ``malformed`` if the upload is invalid, ``busy`` if there is no space, ``closed`` if the
+            assignment is inactive, ``no-room`` or ``folder-refused`` as in `open_folder`.
+        """
+        sizes = self._sizes_of(assignment_id)
+        if request.kind not in ("input", "folder", "program"):
+            raise Declined(
+                "malformed", f"blob kind must be input, folder or program, not {request.kind!r:.40}"
+            )
+        is_program = request.kind == "program"
+        if is_program and request.size > self._program_bytes_max:
+            raise Declined("malformed", f"the program exceeds the limit of {self._program_bytes_max} bytes")
+        async with self._turn(assignment_id):
+            if request.kind == "folder":
+                return await self._put_manifest(assignment_id, request)
+            chunk_bytes = self._folders.of(assignment_id).sizes.get(BlobId(Hash32(request.blob)))
+            if not is_program and chunk_bytes == request.size:
+                return await self._put_chunk(assignment_id, request)
+            return await self._put(assignment_id, sizes, request, programs)
+
+    @asynccontextmanager
+    async def _turn(self, assignment_id: int) -> AsyncIterator[None]:
+        """Process the uploads and folders of one assignment one at a time."""
+        self._sizes_of(assignment_id)
+        try:
+            async with self._locks.setdefault(assignment_id, asyncio.Lock()):
+                yield
+        except (BlobStoreError, OSError) as error:
+            raise _storage_refusal(error) from None
+
+    async def _put(
+        self, assignment_id: int, sizes: dict[bytes, int], request: Put, programs: Set[bytes]
+    ) -> Stored:
+        is_program = request.kind == "program"
+        if is_program:
+            is_stored = await asyncio.to_thread(self.program, ProgramId(Hash32(request.blob))) is not None
+        else:
+            is_stored = await self.hold(assignment_id, request.blob) is not None
+        if is_stored:
+            return Stored(request.size, True)
+        self._check_quota(assignment_id, request.size)
+        partial = self._partial(assignment_id, request)
+        data = await asyncio.to_thread(_receive, partial, request)
+        if isinstance(data, Stored):
+            return data
+        if is_program:
+            await asyncio.to_thread(self._keep_program, request.blob, data, programs)
+        else:
+            await asyncio.to_thread(self._store.put, data, holder=_holder(assignment_id))
+            await self._record_pin(assignment_id, sizes, request.blob, data)
+        await asyncio.to_thread(partial.unlink, missing_ok=True)
+        return Stored(len(data), True)
+
+    def _partial(self, assignment_id: int, request: Put) -> Path:
+        return self._partials / f"{assignment_id}-{request.blob.hex()}"
+
+    def _fits(self, assignment_id: int, size: int = 0, blobs: int = 0) -> bool:
+        blobs += len(self._sizes_of(assignment_id)) + len(self._folders.of(assignment_id).sizes)
+        return self._bytes(assignment_id) + size <= self.share_bytes and blobs <= BLOBS_MAX
+
+    def _check_quota(self, assignment_id: int, size: int) -> None:
+        """Make room for one more blob by closing folders without units, or raise `Declined`."""
+        folders = self._folders.of(assignment_id)
+        if self._bytes(assignment_id) - folders.size + size > self.share_bytes:
+            raise Declined("busy", f"this job would exceed its quota of {self.share_bytes} bytes")
+        if len(self._sizes_of(assignment_id)) >= BLOBS_MAX:
+            raise Declined("busy", f"this job has reached the limit of {BLOBS_MAX} blobs")
+        while not self._fits(assignment_id, size, 1):
+            if not folders.close_idle():
+                raise Declined(NO_ROOM, "this job's folders fill its quota: wait for a result")
+
+    def _sizes_of(self, assignment_id: int) -> dict[bytes, int]:
+        """Return the sizes of the blobs pinned in an assignment's current generation."""
+        sizes = self._blob_sizes.get(assignment_id)
+        if sizes is None:
+            raise Declined("closed", "the assignment is not active on this miner")
+        return sizes
+
+    def _bytes(self, assignment_id: int) -> int:
+        return (
+            self._input_bytes[assignment_id]
+            + self._folders.size(assignment_id)
+            + self.outputs.total(assignment_id)
+        )
+
+    def has_output_quota(self, assignment_id: int) -> bool:
+        """Return whether more units may start: the assignment is within its quota or holds no outputs."""
+        return not self.outputs.total(assignment_id) or self._bytes(assignment_id) < self.share_bytes
+
+    def free_bytes(self, assignment_id: int) -> int:
+        """Return the unused part of an assignment's quota; negative if it is exceeded."""
+        return self.share_bytes - self._bytes(assignment_id)
+
+    async def _record_pin(
+        self, assignment_id: int, sizes: dict[bytes, int], blob: bytes, data: bytes
+    ) -> None:
+        """Count a pinned blob against the quota, or unpin it if the assignment became inactive meanwhile."""
+        if assignment_id not in self._blob_sizes:
+            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment_id))
+        if self._sizes_of(assignment_id) is not sizes:
+            raise Declined("busy", "the assignment was reactivated during the request: try again")
+        if blob not in sizes:
+            sizes[blob] = len(data)
+            self._input_bytes[assignment_id] += len(data)
+        self._add_to_cache(blob, data)
+
+    def _add_to_cache(self, blob: bytes, data: bytes) -> None:
+        if blob in self._cache:
+            self._cache.move_to_end(blob)
+        elif len(data) <= CACHE_BYTES_MAX:
+            self._cache[blob] = data
+            self._cached_bytes += len(data)
+            while self._cached_bytes > CACHE_BYTES_MAX or len(self._cache) > CACHE_BLOBS_MAX:
+                _, oldest = self._cache.popitem(last=False)
+                self._cached_bytes -= len(oldest)
+
+    # ------------------------------------------------------------ folders
+
+    async def _put_manifest(self, assignment_id: int, request: Put) -> Stored:
+        held = self._folders.of(assignment_id).get(request.blob)
+        if held is None:
+            if request.size > MANIFEST_BYTES_MAX:
+                raise Declined(FOLDER_REFUSED, f"a manifest has at most {MANIFEST_BYTES_MAX} bytes")
+            partial = self._partial(assignment_id, request)
+            data = await asyncio.to_thread(_receive, partial, request)
+            if isinstance(data, Stored):
+                return data
+            await asyncio.to_thread(partial.unlink, missing_ok=True)
+            held = await self._folders.add(assignment_id, data)
+        await self._open(assignment_id, held)
+        folder = held.source.folder
+        return Stored(len(folder.manifest), True, missing_bits(folder.chunks, held.owner.absent))
+
+    async def _put_chunk(self, assignment_id: int, request: Put) -> Stored:
+        folders = self._folders.of(assignment_id)
+        chunk = BlobId(Hash32(request.blob))
+        if chunk in folders.absent:
+            partial = self._partial(assignment_id, request)
+            data = await asyncio.to_thread(_receive, partial, request)
+            if isinstance(data, Stored):
+                return data
+            await folders.store(chunk, data)
+            if data is not request.data:
+                await asyncio.to_thread(partial.unlink, missing_ok=True)
+        return Stored(request.size, True)
+
+    async def open_folder(self, assignment_id: int, folder: bytes) -> HeldFolder:
+        """Return a folder for new units, with all its chunks pinned. Use it before the next `await`.
+
+        Raises
+        ------
+        Declined
+            ``folder-missing`` if the manifest or a chunk is missing, ``no-room`` until units or results free
+            enough of the quota, ``folder-refused`` if they never can, and otherwise as in `put`.
+        """
+        held = self._folders.of(assignment_id).get(folder)
+        if held is not None and held.owner.is_complete(held):
+            return held
+        async with self._turn(assignment_id):
+            if (held := self._folders.of(assignment_id).get(folder)) is None:
+                raise Declined(FOLDER_MISSING, "the manifest is missing: upload it first")
+            await self._open(assignment_id, held)
+        if not held.owner.is_complete(held):
+            raise Declined(FOLDER_MISSING, "a chunk is missing: send the manifest again to learn which")
+        return held
+
+    async def _open(self, assignment_id: int, held: HeldFolder) -> None:
+        # Inputs stay until the assignment ends, so waiting would not free their room.
+        room = self.share_bytes - self._input_bytes[assignment_id]
+        if held.size > room:
+            raise Declined(
+                FOLDER_REFUSED, f"the folder needs {held.size} bytes, and this job has room for {room}"
+            )
+        if len(held.source.folder.chunks) + len(self._sizes_of(assignment_id)) > BLOBS_MAX:
+            raise Declined(FOLDER_REFUSED, f"the folder would take this job beyond {BLOBS_MAX} blobs")
+        await held.owner.open(held, lambda: self._fits(assignment_id))
+
+    # ------------------------------------------------------------ blobs
+
+    async def hold(self, assignment_id: int, blob: bytes) -> int | None:
+        """Pin a blob for an assignment and return its size in bytes, or None if it is missing."""
+        sizes = self._sizes_of(assignment_id)
+        if blob in sizes:
+            return sizes[blob]
+        try:
+            data = await asyncio.to_thread(self._hold, assignment_id, BlobId(Hash32(blob)))
+        except BlobMissing:
+            return None
+        except BlobStoreError as error:
+            raise _storage_refusal(error) from None
+        if blob in sizes:
+            return sizes[blob]
+        try:
+            self._check_quota(assignment_id, len(data))
+        except Declined:
+            await asyncio.to_thread(self._store.unpin, BlobId(Hash32(blob)), _holder(assignment_id))
+            raise
+        await self._record_pin(assignment_id, sizes, blob, data)
+        return len(data)
+
+    def _hold(self, assignment_id: int, blob: BlobId) -> bytes:
+        if not self._store.pin_present({blob: None}, _holder(assignment_id), is_private=is_output_holder):
+            raise BlobMissing(f"blob {blob.hex()} has not been uploaded")
+        return self._store.get(blob)
+
+    def cached(self, blob: bytes) -> bytes | None:
+        """Return a blob's bytes if they are in memory."""
+        found = self._cache.get(blob)
+        if found is not None:
+            self._cache.move_to_end(blob)
+        return found
+
+    async def load(self, blob: bytes) -> bytes:
+        """Return an input blob or a large output, from the cache if possible.
+
+        Raises
+        ------
+        BlobStoreError
+            If reading the blob fails.
+        """
+        found = self.cached(blob)
+        if found is None:
+            found = await asyncio.to_thread(self.read, BlobId(Hash32(blob)))
+            self._add_to_cache(blob, found)
+        return found
+
+    def read(self, blob: BlobId) -> bytes:
+        """Read a blob from disk, blocking the calling thread.
+
+        Raises
+        ------
+        BlobStoreError
+            If reading the blob fails.
+        """
+        return self._store.get(blob)
+
+    # ------------------------------------------------------------ programs
+
+    def program(self, program: ProgramId) -> ProgramSource | None:
+        """Return the location of a program's module, or None if it is missing. May read the disk."""
+        found = self._sources.get(program)
+        if found is None:
+            path = self._pinned.get(program) or self._programs / f"{program.hex()}.wasm"
+            if not path.exists():
+                return None
+            found = self._sources[program] = ProgramSource(program, path)
+        return found
+
+    async def has_program(self, program: ProgramId) -> bool:
+        """Return whether a program's module is present, without blocking the event loop."""
+        return program in self._sources or await asyncio.to_thread(self.program, program) is not None
+
+    def refused(self, program: bytes) -> str:
+        """Return the reason why the sandbox rejected a program; empty if no rejection is cached."""
+        return self._refused.get(program, "")
+
+    def refuse(self, program: bytes, reason: str) -> None:
+        """Cache the reason why the sandbox rejected a program."""
+        self._refused.pop(program, None)
+        self._refused[program] = reason
+        while len(self._refused) > REFUSED_MAX:
+            del self._refused[next(iter(self._refused))]
+
+    def _keep_program(self, program: bytes, module: bytes, programs: Set[bytes]) -> None:
+        kept = sorted(self._programs.glob("*.wasm"), key=lambda path: path.stat().st_mtime)
+        idle = [path for path in kept if bytes.fromhex(path.stem) not in programs]
+        for path in idle[: max(0, len(kept) + 1 - PROGRAMS_MAX)]:
+            self._sources.pop(bytes.fromhex(path.stem), None)
+            path.unlink(missing_ok=True)
+        write_atomically(self._programs / f"{program.hex()}.wasm", module, sync="file")
+
+    # ------------------------------------------------------------ clean-up
+
+    def deactivate(self, assignment_id: int) -> None:
+        """Refuse further uploads for an assignment. Call it on the event loop before releasing the blobs."""
+        self._blob_sizes.pop(assignment_id, None)
+        self._input_bytes.pop(assignment_id, None)
+        self._locks.pop(assignment_id, None)
+        self._folders.deactivate(assignment_id)
+
+    def release(self, assignment_id: int) -> None:
+        """Release an assignment's inputs and outputs. Thread-safe; writes to disk."""
+        self.release_inputs(assignment_id)
+        self.outputs.release(assignment_id)
+
+    def release_inputs(self, assignment_id: int) -> None:
+        """Release an assignment's inputs and incomplete uploads. Thread-safe; writes to disk."""
+        self._store.release(_holder(assignment_id))
+        for path in self._partials.glob(f"{assignment_id}-*"):
+            path.unlink(missing_ok=True)
+
+    def clean(self, assignment_ids: Iterable[int]) -> None:
+        """Delete the incomplete uploads of all but the given assignments. Writes to disk."""
+        wanted = {str(assignment_id) for assignment_id in assignment_ids}
+        for path in self._partials.iterdir():
+            if path.name.partition("-")[0] not in wanted:
+                path.unlink(missing_ok=True)
+
+
+def _receive(partial: Path, request: Put) -> bytes | Stored:
+    """Take a piece, and return the verified blob if it is complete, otherwise the progress."""
+    if not request.offset and len(request.data) == request.size:
+        data = request.data
+    elif (have := _append(partial, request, partial.parent)) < request.size:
+        return Stored(have, False)
+    else:
+        data = _read(partial, request.size)
+    name = (program_id if request.kind == "program" else blob_id)(data)
+    if name != request.blob:
+        partial.unlink(missing_ok=True)
+        raise Declined("malformed", f"{len(data)} bytes hash to {name.hex()}, not {request.blob.hex()}")
+    return data
+
+
+def _append(partial: Path, request: Put, folder: Path) -> int:
+    """Append a piece if it starts at the end of the file; return the number of bytes stored."""
+    have = partial.stat().st_size if partial.exists() else 0
+    if request.offset != have or have + len(request.data) > request.size:
+        return min(have, request.size)
+    if not request.data and request.size:
+        return have
+    if not partial.exists():
+        others = [*folder.glob(f"{partial.name.partition('-')[0]}-*")]
+        if len(others) >= PARTIALS_MAX:
+            min(others, key=lambda path: path.stat().st_mtime).unlink(missing_ok=True)
+    with partial.open("ab") as file:
+        file.write(request.data[:PIECE_BYTES_MAX])
+    return have + len(request.data)
+
+
+def _read(partial: Path, size: int) -> bytes:
+    with partial.open("rb") as file:
+        return file.read(size)
+
+
+def _storage_refusal(error: Exception) -> Declined:
+    if isinstance(error, QuotaExceeded | DiskFull):
+        return Declined("busy", "this miner's blob store is full")
+    return Declined("busy", f"this miner cannot store blobs: {type(error).__name__}")
+
+
+def _holder(assignment_id: int) -> str:
+    return f"place/{assignment_id}"

@@ -1,0 +1,146 @@
+"""Note what a call asks for and does not get, so that the client can raise or warn.
+
+The notes go to a file. A call cannot hide them by catching an exception, and its child processes add theirs.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final, NoReturn
+
+from noria.native.bootstrap.references import FOLDER
+
+HOLE: Final = "hole"
+"""The call used a value that did not travel."""
+BROKEN: Final = "broken"
+"""A value of the image could not be rebuilt."""
+ATTRIBUTE: Final = "attribute"
+"""The call read a variable that was not sent, and did not get it."""
+RUN_AGAIN: Final = "run again"
+"""The call read a variable that was not sent, and got it from a new run of its module's source."""
+STATEMENT: Final = "statement"
+"""A statement that changes a library could not be repeated."""
+MODULE: Final = "module"
+VARIABLE: Final = "variable"
+KINDS: Final = (HOLE, BROKEN, ATTRIBUTE, RUN_AGAIN, STATEMENT, MODULE, VARIABLE)
+"""The gravest come first."""
+
+MISSED: Final = "noria: missed "
+"""Begins a line of the log with a JSON list, whose rows are a kind, a name and a reason."""
+REPORT_BYTES_MAX: Final = 8 << 10
+COUNT_MAX: Final = 48
+TEXT_MAX: Final = 200
+FILE: Final = Path(FOLDER, "misses")
+_BETWEEN: Final = frozenset({"os", "posixpath", "collections", "_collections_abc", "importlib"})
+"""The standard modules that look things up on their caller's behalf."""
+_OPERATIONS: Final = """
+    getattribute setattr delattr call bool len iter next reversed getitem setitem delitem contains enter exit
+    aenter aexit await aiter str bytes repr format hash eq ne lt le gt ge int float complex index round fspath
+    neg pos abs invert add sub mul matmul truediv floordiv mod divmod pow lshift rshift and xor or
+    radd rsub rmul rmatmul rtruediv rfloordiv rmod rdivmod rpow rlshift rrshift rand rxor ror
+"""
+
+own_modules: Final = {"__main__"}
+"""The names of the user's modules."""
+_noted: Final[set[tuple[str, str]]] = set()
+
+
+class StayedBehind(RuntimeError):
+    """A call used a value that did not travel."""
+
+
+class Hole:
+    """Stands for a value that did not travel. Every use raises `StayedBehind`."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        object.__setattr__(self, "about", (name, reason))
+
+
+def _touch(hole: Hole, *positional: object, **_: object) -> Any:
+    # Libraries that search all modules or objects test each one with `isinstance`.
+    if positional[:1] == ("__class__",) and not is_users(sys._getframe(1)):
+        return Hole
+    return _refuse(*object.__getattribute__(hole, "about"))
+
+
+def _refuse(name: str, reason: str) -> NoReturn:
+    note(HOLE, name, reason)
+    raise StayedBehind(f"{name} was not sent: {reason}")
+
+
+for _operation in _OPERATIONS.split():
+    setattr(Hole, f"__{_operation}__", _touch)
+
+
+def note(kind: str, name: str, reason: str = "") -> None:
+    """Record a miss of the running call."""
+    if (kind, name) not in _noted and sum(noted == kind for noted, _ in _noted) < COUNT_MAX:
+        _noted.add((kind, name))
+        with FILE.open("a") as file:
+            print(json.dumps([kind, name[:TEXT_MAX], reason[:TEXT_MAX]]), file=file)
+
+
+@contextmanager
+def reported() -> Iterator[None]:
+    """End a call's log with its misses. Replicas compare their outputs, and a warm jail misses less."""
+    process = os.getpid()
+    _noted.clear()
+    try:
+        yield
+    finally:
+        if os.getpid() == process:
+            with suppress(OSError, ValueError), FILE.open() as file:
+                FILE.unlink()
+                _report({tuple(json.loads(line)) for line in islice(file, 64 * COUNT_MAX)})
+
+
+def _report(missed: set[tuple[str, str, str]]) -> None:
+    rows = sorted(missed, key=lambda row: (KINDS.index(row[0]), row))
+    while len(line := json.dumps(rows)) > REPORT_BYTES_MAX:
+        del rows[len(rows) * 3 // 4 :]
+    with suppress(Exception):
+        sys.stderr.flush()
+    os.write(2, f"\n{MISSED}{line}\n".encode())
+
+
+def is_users(frame: FrameType | None) -> bool:
+    """Whether a frame runs the user's code, or a standard function that this code has called."""
+    while frame is not None:
+        name = str(frame.f_globals.get("__name__"))
+        if name in own_modules:
+            return True
+        if name.partition(".")[0] not in _BETWEEN and not name.startswith("_frozen_importlib"):
+            return False
+        frame = frame.f_back
+    return False
+
+
+class MissingModules:
+    """The last finder in ``sys.meta_path``. It notes the modules that the user's code does not find."""
+
+    def find_spec(self, name: str, *_: object) -> None:  # noqa: D102
+        if is_users(sys._getframe(1)):
+            note(MODULE, name)
+
+
+def watch_environment() -> None:
+    """From now on, note the environment variables that the user's code does not find."""
+    kind: Any = type(os.environ)
+    look_up = kind.__getitem__
+
+    def watched(environment: object, name: Any) -> Any:
+        try:
+            return look_up(environment, name)
+        except KeyError:
+            if is_users(sys._getframe(1)):
+                note(VARIABLE, os.fsdecode(name))
+            raise
+
+    kind.__getitem__ = watched

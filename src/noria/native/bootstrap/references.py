@@ -1,0 +1,85 @@
+"""What the client's pickles and the jail agree on."""
+
+from __future__ import annotations
+
+import struct
+import sys
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from noria.work.object_guest import is_lossy
+
+FOLDER: Final = "/.home/.noria-modules"
+"""Holds the bootstrap's own files, and below ``files`` the folders of packages that bring their data."""
+SECTION: Final = struct.Struct("<BI")
+"""The kind and the length of a section of the payload."""
+SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS = range(10)
+
+OPEN_BASES: Final = ("builtins", "abc", "collections", "collections.abc", "enum", "typing")
+"""The modules whose classes hide no state from the codec, except those of `is_lossy`."""
+GLOBALS: Final = (
+    ("random", "_inst"),
+    ("numpy.random.mtrand", "_rand"),
+    ("os", "environ"),
+    ("os", "environb"),
+    ("sys", "stdout"),
+    ("sys", "stderr"),
+    ("sys", "__stdout__"),
+    ("sys", "__stderr__"),
+)
+"""Each process has its own. A copy would give all calls the same numbers, or show secrets to miners."""
+
+Sections = defaultdict[int, list[bytes]]
+
+code: list[Any] = []
+"""In a jail, the objects of the image that the value which is being unpickled refers to."""
+
+
+class Facts(NamedTuple):
+    """The small parts of a call, which `marshal` encodes."""
+
+    argv: list[str]
+    numbers: dict[int, list[int]]
+    """For each section that holds a value, the positions in the image's code of what it refers to."""
+    seeded: str
+    """A module to import first, so that a seed reaches it."""
+    lists_subclasses: bool
+
+
+def split(rest: bytes) -> Sections:
+    """Return the sections of a payload by their kinds."""
+    sections: Sections = defaultdict(list)
+    start = 0
+    while start < len(rest):
+        kind, length = SECTION.unpack_from(rest, start)
+        start += SECTION.size
+        sections[kind].append(rest[start : start + length])
+        start += length
+    return sections
+
+
+def sent(number: int) -> Any:
+    """Return an object of the image that the function or an argument refers to."""
+    return code[number]
+
+
+def global_name(value: object) -> str:
+    """Return the name of one of the `GLOBALS` for `pkgutil.resolve_name`, and nothing for any other value."""
+    for module, name in GLOBALS:
+        if value is getattr(sys.modules.get(module), name, GLOBALS):
+            return f"{module}:{name}"
+    return ""
+
+
+def moved(path: str) -> str:
+    """Return the place in the jail for a file of a package that brings its data."""
+    return f"{FOLDER}/files{path}"
+
+
+def is_returnable(kind: type, is_own: Callable[[type], bool]) -> bool:
+    """Whether a result may hold instances of a class as plain attributes. A library's state stays closed."""
+    if issubclass(kind, Exception):
+        return is_own(kind)
+    is_open = all(is_own(base) or base.__module__ in OPEN_BASES for base in kind.__mro__)
+    return is_own(kind) and is_open and not is_lossy(kind)

@@ -1,0 +1,163 @@
+"""Encode a call's outcome with the sandbox's codec. Whatever that would alter returns as a pickle."""
+
+from __future__ import annotations
+
+import builtins
+import io
+import sys
+from types import ModuleType
+from typing import Any, Final
+
+import cloudpickle
+
+from noria.native.bootstrap.references import is_returnable
+from noria.work import object_guest, results_guest, science_forms
+from noria.work.guest import container, harness
+from noria.work.guest.encoder import Encoder
+from noria.work.guest.encoder import encode as encode_plainly
+from noria.work.guest.kinds import HINTS, UnencodableValue
+from noria.work.science_guest import codec, records
+from noria.work.science_guest.libraries import LIBRARIES, Form, library, package_of
+from noria.work.science_patches import parts
+
+RECORDS: Final = ("OptimizeResult", "Bunch", "LbfgsInvHessProduct")
+"""The libraries' result classes that keep their type."""
+ADVICE: Final = "If your machine has this package, name it in packages=[...], and miners will install it."
+
+_write_standard: Final = Encoder.other
+
+
+class Program:
+    """The user's code in one call, as the codec sees it."""
+
+    def __init__(self, objects: list[Any], modules: set[str]) -> None:
+        # A result refers to a module by its name.
+        self.objects = [object() if issubclass(type(one), ModuleType) else one for one in objects]
+        self._modules = modules
+        self.classes = {str(number): one for number, one in enumerate(objects) if issubclass(type(one), type)}
+        self.names = {id(kind): name for name, kind in self.classes.items()}
+
+    def class_name(self, kind: type) -> str:
+        """Return the name under which the client knows a class."""
+        if not is_returnable(kind, self._is_own):
+            raise UnencodableValue(f"{kind.__qualname__} is not a plain class of yours")
+        return self.names.get(id(kind)) or f"{kind.__module__}:{kind.__qualname__}"
+
+    def show_sources(self) -> None:
+        """Do nothing: tracebacks have their lines already."""
+
+    def _is_own(self, kind: type) -> bool:
+        home = sys.modules.get(kind.__module__) if kind.__module__ in self._modules else None
+        return id(kind) in self.names or getattr(home, kind.__qualname__, None) is kind
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Writes what `restore_guest.restore_object` reads."""
+
+    def __init__(self, file: io.BytesIO, own: dict[int, int]) -> None:
+        super().__init__(file, 5)
+        self.own, self.numbers = own, dict[int, int]()
+        self.generator = getattr(sys.modules.get("numpy.random.mtrand"), "_rand", self)
+
+    def persistent_id(self, value: object) -> int | str | None:
+        if id(value) in self.own:
+            return self.numbers.setdefault(self.own[id(value)], len(self.numbers))
+        return "generator" if value is self.generator else None
+
+
+class _Packer(object_guest.Packer):
+    def closed(self, value: Any, path: str, error: Any) -> object_guest.Closed:
+        pickler, name = _Pickler(file := io.BytesIO(), self.own), type(value).__name__
+        try:
+            pickler.dump(value)
+        except MemoryError:
+            raise
+        except Exception as failure:
+            reason = f"the {name} cannot be pickled ({str(failure)[:200]})"
+            raise UnencodableValue(reason, HINTS.get(name, "leave that part out"), path) from None
+        return object_guest.Closed(name, file.getvalue(), 0, list(pickler.numbers))
+
+
+def install() -> None:
+    """Extend the codec. Error numbers need no translation, because both sides run Linux."""
+    Encoder.other = _write_other  # type: ignore[method-assign]
+    vars(results_guest).update(
+        plainly=encode_plainly,
+        described=harness.describe,
+        translate=lambda *_: None,
+        has_our_number=lambda *_: True,
+    )
+    vars(harness)["encode"] = _encode
+
+
+def returned(value: object, program: Program) -> bytes:
+    """Return the output of a call that has returned."""
+    packer = _Packer(_encode, program, 0, list(range(len(program.objects))))
+    return container.OUTPUT_MAGIC + b"V" + bytes(packer.encode(value))
+
+
+def raised(error: BaseException, program: Any) -> bytes:
+    """Return the output of a call that has raised."""
+    frames, kind = error.__traceback__, type(error)
+    while frames is not None and str(frames.tb_frame.f_globals.get("__name__")).startswith("noria."):
+        frames = frames.tb_next
+    if isinstance(error, ImportError):
+        error.add_note(ADVICE)
+    try:
+        described = results_guest.describe(error.with_traceback(frames), program)
+    except Exception:
+        described = harness.describe(error, program)
+    if package_of(kind) in LIBRARIES and "numpy" in sys.modules:
+        described = library("noria.work.science_guest.harness")._portable(described, kind)
+    # The name tells the client which of its classes this is.
+    number = program.names.get(id(kind))
+    return container.pack_raised(
+        described._replace(kind=f"{described.kind}#{number}") if number else described
+    )
+
+
+def _encode(value: object, **options: Any) -> bytes:
+    try:
+        return encode_plainly(value, **options)
+    except UnencodableValue:
+        return results_guest.encode(value, **options)
+
+
+def _write_other(self: Encoder, value: Any) -> None:
+    kind, package = type(value), package_of(type(value))
+    if codec.is_scalar(value):
+        codec.write_scalar(self, value)
+    elif kind.__name__ == "ndarray" and science_forms.is_plain_array(value):
+        codec.write_array(self, value, self.byte_array)
+    elif form := _exact_form(value, package):
+        codec.write_form(self, value, form)
+    elif kind is type and package_of(value) == "numpy" and value in library("numpy").sctypeDict.values():
+        codec.write_form(self, value, ("scalar type", library("numpy").empty(0, value)))
+    elif isinstance(value, type) and getattr(builtins, value.__name__, None) is not value:
+        self.class_name(value)
+        self.refer(value, ("a class", ""))
+    elif package == "collections" and getattr(value, "__dict__", None):
+        self.refer(value, ("it has attributes", ""))
+    else:
+        _write_standard(self, value)
+
+
+def _exact_form(value: Any, package: str) -> Form | None:
+    """Return the form of a scientific value if the client will rebuild the same type and content."""
+    name = type(value).__name__
+    if package in ("scipy", "sklearn") and name in RECORDS:
+        is_public = not isinstance(value, dict) or all(type(key) is str and key[:1] != "_" for key in value)
+        return records.form_of(value) if is_public else None
+    if package not in ("numpy", "pandas", "PIL"):
+        return codec.form_of(value)
+    if name == "memmap" or (package == "PIL" and name != "Image"):
+        return None
+    if package == "pandas":
+        pd, dtype = library("pandas"), getattr(value, "dtype", None)
+        zone = getattr(dtype, "tz", None) or getattr(value, "tzinfo" if name == "Timestamp" else "", None)
+        if zone is not None and package_of(type(zone)) not in ("datetime", "zoneinfo"):
+            return None
+        if isinstance(dtype, pd.StringDtype) and dtype.storage != pd.StringDtype().storage:
+            return None
+    form: Form | None = parts.complete(value, codec.form_of)
+    return None if form and form[0] == "with parts" and "lost" in form[2] else form

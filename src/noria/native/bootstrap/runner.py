@@ -1,0 +1,177 @@
+"""Run one unit in the jail. `docs/internals/images.md` gives the sections of its payload."""
+
+from __future__ import annotations
+
+import importlib
+import marshal
+import pickle
+import random
+import sys
+import traceback
+from collections import defaultdict
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+from noria.native.bootstrap import misses, rebuild, references, results, settings
+from noria.native.bootstrap.layers import Layers
+from noria.native.bootstrap.modules import MODULES, show_lines
+from noria.native.bootstrap.references import (
+    ARGUMENTS,
+    FACTS,
+    FOLDER,
+    FUNCTION,
+    INITIALIZER,
+    KEPT,
+    LINES,
+    PACKAGE,
+    PASSING,
+    SETTINGS,
+    SOURCES,
+    Facts,
+    Sections,
+    split,
+)
+
+IMAGE: Final = Path(FOLDER, "image")
+"""The running call's sections without its function and arguments, for the Python processes that it starts."""
+NAMES: Final = Path(FOLDER, "names")
+"""The top-level names of the user's modules."""
+ARGV: Final = "argv"
+
+
+class Runner:
+    """Keeps the user's modules between the calls of one process."""
+
+    def __init__(self, *, is_child: bool) -> None:
+        self._is_child = is_child
+        self._layers = Layers()
+        self._sources = b""
+        self._lines = b""
+        self._saved: dict[int, list[bytes]] = {}
+        self._own_settings: set[str] = set()
+        """The settings that the initializer has changed."""
+
+    def main(self, rest: bytes) -> tuple[bytes, bool]:
+        """Return a unit's stdout, and whether its function has returned."""
+        try:
+            function, (calls, named, is_chunk) = self._open(split(rest))
+            _reseed()
+            values = [function(*positional, **named) for positional in calls]
+            return results.returned(values if is_chunk else values[0], self._program()), True
+        except BaseException as error:
+            return results.raised(error, self._program()), False
+
+    def load_image(self, sections: Sections) -> tuple[Facts, dict[str, Any]]:
+        """Give this process the user's modules and the client's settings, and return the latter too."""
+        facts = Facts(*marshal.loads(sections[FACTS][0]))
+        if sections[SOURCES][0] != self._sources:
+            self._sources = sections[SOURCES][0]
+            if not MODULES.replace(pickle.loads(self._sources), writes_files=not self._is_child):
+                self._layers.clear()
+        MODULES.install(sections[PACKAGE], writes_files=not self._is_child)
+        if sections[LINES][0] != self._lines:
+            self._lines = sections[LINES][0]
+            _show(marshal.loads(self._lines))
+        loaded = self._layers.keep(sections[KEPT], collects=facts.lists_subclasses)
+        if not self._layers.is_initialised or ARGV not in self._own_settings:
+            sys.argv[:] = facts.argv
+        settings.restore_attributes(self._own_settings if self._layers.is_initialised else ())
+        MODULES.import_libraries()
+        for data in sections[KEPT][loaded:]:
+            self._load(data, is_kept=True)
+        for data in sections[PASSING]:
+            self._load(data, is_kept=False)
+        if not self._layers.is_initialised:
+            self._own_settings.clear()
+        wanted: dict[str, Any] = self._value(sections, facts, SETTINGS) if sections[SETTINGS] else {}
+        for name, value in wanted.items():
+            if name not in self._own_settings:
+                settings.write(name, value)
+        return facts, wanted
+
+    def _open(self, sections: Sections) -> tuple[Any, Any]:
+        """Load the image, run the initializer if necessary, and return the function and its calls."""
+        facts, wanted = self.load_image(sections)
+        self._save_for_children(sections)
+        if facts.seeded:
+            importlib.import_module(facts.seeded)
+        if sections[INITIALIZER] and not self._layers.is_initialised:
+            initializer, given = self._value(sections, facts, INITIALIZER)
+            self._initialise(initializer, given, wanted)
+        return self._value(sections, facts, FUNCTION), self._value(sections, facts, ARGUMENTS)
+
+    def _load(self, data: bytes, *, is_kept: bool) -> None:
+        """Call `Layers.load`. If that fails, note the class or function at fault."""
+        try:
+            self._layers.load(data, is_kept=is_kept)
+        except (ImportError, MemoryError):
+            raise
+        except Exception as error:
+            if (name := _culprit(error)) is not None:
+                misses.note(misses.BROKEN, name, f"{type(error).__name__}: {error}")
+            raise
+
+    def _value(self, sections: Sections, facts: Facts, kind: int) -> Any:
+        code = self._layers.code
+        references.code[:] = [code[number] for number in facts.numbers[kind]]
+        try:
+            return pickle.loads(sections[kind][0])
+        finally:
+            references.code.clear()
+
+    def _initialise(self, initializer: Callable[..., object], given: Any, wanted: dict[str, Any]) -> None:
+        argv = list(sys.argv)
+        try:
+            with self._layers.initialising():
+                initializer(*given)
+        except BaseException as error:
+            error.add_note("The executor's initializer raised this, so the call did not run.")
+            raise
+        self._own_settings = {name for name in wanted if repr(settings.read(name)) != repr(wanted[name])}
+        if sys.argv != argv:
+            self._own_settings.add(ARGV)
+
+    def _save_for_children(self, sections: Sections) -> None:
+        image = {kind: sections[kind] for kind in (SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS)}
+        if image != self._saved:
+            self._saved = image
+            IMAGE.write_bytes(marshal.dumps(image))
+            names = (*misses.own_modules, *MODULES.sources.installed)
+            NAMES.write_text(" ".join({name.partition(".")[0] for name in names}))
+
+    def _program(self) -> results.Program:
+        return results.Program(self._layers.code, {*MODULES.sources.modules, *MODULES.sources.installed})
+
+
+def saved_image() -> Sections:
+    """Return the image of the call that has started this process."""
+    return defaultdict(list, marshal.loads(IMAGE.read_bytes()))
+
+
+def _show(lines: dict[str, dict[int, str]]) -> None:
+    """Give tracebacks the lines of the functions whose files did not travel whole."""
+    for file, known in lines.items():
+        show_lines(file, [known.get(number, "\n") for number in range(1, max(known) + 1)])
+
+
+def _culprit(error: Exception) -> str | None:
+    """Return the user's class or function that raised while a layer was loading; None if an import did."""
+    name = ""
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        if frame.f_code.co_name == "<module>":
+            return None
+        if frame.f_code is rebuild.make_class.__code__:
+            name = f"{frame.f_locals['body'].get('__module__')}.{frame.f_locals['name']}"
+        elif frame.f_globals.get("__name__") in misses.own_modules:
+            name = f"{frame.f_globals['__name__']}.{frame.f_code.co_qualname}"
+    return name
+
+
+def _reseed() -> None:
+    """Start the global generators anew, whatever an earlier call has done to them."""
+    random.seed()
+    if numpy := sys.modules.get("numpy.random"):
+        numpy.seed()
+    if torch := sys.modules.get("torch"):
+        torch.default_generator.seed()

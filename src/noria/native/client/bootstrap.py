@@ -1,0 +1,47 @@
+"""Pack the bootstrap: the code that opens a call in the jail, runs it and encodes its outcome."""
+
+from __future__ import annotations
+
+import io
+import marshal
+import zipfile
+from functools import cache
+from importlib.util import MAGIC_NUMBER, find_spec
+from typing import Any, Final
+
+PACKAGES: Final = {
+    "noria": "",
+    "noria.native": "",
+    "noria.native.bootstrap": (
+        "calls chunks copies layers lookups misses modules rebuild references results runner settings"
+    ),
+    "noria.work": "object_guest restore_guest results_guest science_forms watch_guest",
+    "noria.work.guest": "container decoder encoder extensions harness kinds loader",
+    "noria.work.science_guest": (
+        "arrays codec columns files harness images layout libraries loader records sparse tables"
+    ),
+    "noria.work.science_patches": "parts values",
+}
+MODULES: Final = frozenset(
+    f"{package}.{name}" for package, names in PACKAGES.items() for name in names.split()
+)
+
+
+@cache
+def packed_bootstrap() -> bytes:
+    """Return the start of every payload. It holds bytecode, because a call runs on this version of Python."""
+    code = {f"{package}.__init__": compile("", package, "exec") for package in PACKAGES}
+    code |= {name: _code(name) for name in (*sorted(MODULES), "cloudpickle.cloudpickle")}
+    code |= {"noria_kit": _code("noria.native.bootstrap.entry"), "cloudpickle.__init__": _code("cloudpickle")}
+    code["sitecustomize"] = _code("noria.native.bootstrap.children")
+    with zipfile.ZipFile(file := io.BytesIO(), "w") as archive:
+        for name, compiled in code.items():
+            # The flag 1 means that no source needs to match.
+            data = MAGIC_NUMBER + b"\x01" + bytes(11) + marshal.dumps(compiled)
+            archive.writestr(zipfile.ZipInfo(name.replace(".", "/") + ".pyc"), data, zipfile.ZIP_DEFLATED)
+    return file.tell().to_bytes(4, "little") + file.getvalue()
+
+
+def _code(name: str) -> Any:
+    spec: Any = find_spec(name)
+    return spec.loader.get_code(name)

@@ -1,0 +1,354 @@
+"""The courier's loop. It stores nothing: after a crash or a reorganisation, a lost step is due again."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Coroutine
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final, NoReturn
+
+import structlog
+
+from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds, TooMuchState
+from noria.bindings.portal.calls import (
+    EXPIRY_SECONDS,
+    courier_allowance,
+    deliver_call,
+    deliver_gas_limit,
+    forward_reward,
+)
+from noria.bindings.portal.events import Asked, Forwarded, Relayed, Written, decode_event, topic_of
+from noria.bindings.portal.letters import MAIN, Letter
+from noria.bindings.portal.views import has_repairs
+from noria.bindings.sending import TransactionReverted
+from noria.bindings.transactions import with_margin
+from noria.childchain.hub.calls import claim_call
+from noria.childchain.hub.events import child_topic
+from noria.childchain.node.service import ChildNode
+from noria.childchain.operator.committer import INCLUSION_SECONDS
+from noria.execution.system_contracts import CHAIN_HUB, PORTAL
+from noria.oracle.hub.views import read_source
+from noria.portal import costs
+from noria.portal.relayer.account import CourierAccount
+from noria.portal.relayer.advances import Advances
+from noria.portal.relayer.resending import can_resend, resend, resend_price
+from noria.portal.relayer.watching import Watch
+from noria.portal.relayer.work_queue import Item, Lane, WorkQueue
+from noria.portal.status import Action, Stage, Status
+from noria.portal.steps import portal_call, reach_time
+from noria.portal.tracking import locate
+from noria.primitives.addresses import checksum_address
+from noria.primitives.concurrency.background import stop_tasks
+from noria.primitives.times import DAY_SECONDS
+from noria.primitives.types import Address, Hash32
+
+STEP_SECONDS: Final = 0.1
+WORKERS: Final = 16
+"""For each lane."""
+PAUSE_SECONDS_MIN: Final = 0.2
+PAUSE_SECONDS_MAX: Final = 60.0
+"""Between two looks at something that pays. The pause is an eighth of the time without progress."""
+CHORE_SECONDS: Final = 2.0
+LAST_RELAY_SECONDS: Final = EXPIRY_SECONDS - 6 * 3_600
+"""The answer to an older request could lose against ``expire``, which repays no courier."""
+RESERVE_FORWARDS: Final = 50
+"""Relays leave the money for so many other steps, such as claiming the earnings, and for all resends."""
+BURNT_GAS: Final = 200_000
+"""Neither a lost race nor an honest token's refusal costs as much."""
+WARNING_SECONDS: Final = 600
+
+_log = structlog.get_logger(__name__)
+
+
+class Courier:
+    """Carries the requests and letters of an operator's child. Await `run`, or call `step` and `close`."""
+
+    def __init__(self, node: ChildNode, account: CourierAccount) -> None:
+        self._node = node
+        self._account = account
+        self._replica = node.replica
+        self.address = account.address
+        self._child = node.replica.child
+        self._main = node.replica.access
+        self._chains = {MAIN: self._main, self._child: account.child_access}
+        self._lifetime = node.replica.terms.window_seconds + 3 * DAY_SECONDS
+        own = [child_topic(self._child)]
+        inward = [[topic_of(Written), topic_of(Forwarded)], None, None, own]
+        self._watches = (
+            Watch(self._main, [inward, [[topic_of(Relayed)], None, own]], self._lifetime),
+            Watch(account.child_access, [[[topic_of(Asked), topic_of(Written)]]], self._lifetime),
+        )
+        self._queue = WorkQueue()
+        self._workers: dict[Hash32, tuple[Lane, asyncio.Task[None]]] = {}
+        self._chores: dict[str, asyncio.Task[None]] = {}
+        self._advances = Advances()
+        self._chores_at = -math.inf
+        self._warned_at: dict[str, float] = {}
+        self._ahead_seconds = 0.0
+        self._relaying_wei = 0
+        self._burning_tokens: set[Address] = set()
+
+    async def run(self) -> NoReturn:
+        """Work until cancelled."""
+        try:
+            await self._attempt(self._account.await_earlier(self._account.main))
+            while True:
+                await self._attempt(self.step())
+                await asyncio.sleep(STEP_SECONDS)
+        finally:
+            await self.close()
+
+    async def step(self) -> list[asyncio.Task[None]]:
+        """Read the new logs and start what is due. Return the work in progress."""
+        self._workers = {id: each for id, each in self._workers.items() if not each[1].done()}
+        if self._node.operator is not None and self._node.operator.dismissal is None:
+            await self._read_logs()
+            for lane in Lane:
+                free = WORKERS - sum(each[0] is lane for each in self._workers.values())
+                for item in self._queue.take(lane, self._now(), free, self._workers):
+                    self._workers[item.id] = (lane, asyncio.create_task(self._attempt(self._work(item))))
+        if self._now() >= self._chores_at + CHORE_SECONDS:
+            self._chores_at = self._now()
+            for chore in (self._account.balance_child, self._account.claim_earnings):
+                if (last := self._chores.get(chore.__name__)) is None or last.done():
+                    self._chores[chore.__name__] = asyncio.create_task(self._attempt(chore()))
+        return self._tasks()
+
+    async def close(self) -> None:
+        """Stop waiting for the transactions in flight."""
+        await stop_tasks(self._tasks())
+        self._queue.close()
+
+    def _tasks(self) -> list[asyncio.Task[None]]:
+        return [*(task for _, task in self._workers.values()), *self._chores.values()]
+
+    def _now(self) -> float:
+        """Return the main chain's time, which a developer may have put forward."""
+        local = self._node.config.clock()
+        self._ahead_seconds = max(self._ahead_seconds, self._replica.history.head.timestamp - local)
+        return local + self._ahead_seconds
+
+    async def _attempt(self, work: Coroutine[Any, Any, object]) -> None:
+        """No failure of the courier may stop the node, which defends the bond."""
+        try:
+            await work
+        except Exception as error:
+            self._warn("courier_failed", reason=str(error), exc_info=not isinstance(error, ChainAccessError))
+
+    def _warn(self, event: str, **fields: object) -> None:
+        if self._now() >= self._warned_at.get(event, -math.inf) + WARNING_SECONDS:
+            self._warned_at[event] = self._now()
+            _log.warning(event, **fields)
+
+    async def _read_logs(self) -> None:
+        heads = (self._replica.history.head, await self._account.child_access.head())
+        if any([await each.has_reorganised(head) for each, head in zip(self._watches, heads, strict=True)]):
+            for watch in self._watches:
+                await watch.rewind()
+        for side, (watch, head) in enumerate(zip(self._watches, heads, strict=True)):
+            async for log, is_new in watch.read(head):
+                now = self._now()
+                event = decode_event(log)
+                blocks = [each.number for each in heads]
+                if isinstance(event, Written):
+                    blocks[0] = self._watches[0].first  # Its batch may be on the main chain already.
+                blocks[side] = log.block_number
+                lane = (Lane.MOVING, Lane.NEW)[side] if is_new else Lane.OLD
+                # History is due at once, newest first.
+                due = now if is_new else head.number - log.block_number
+                if isinstance(event, Asked) and event.budget < courier_allowance(0, 0):
+                    lane, due = Lane.OLD, now + self._lifetime  # Unless somebody else relays it.
+                self._queue.note(Item(log.topics[1], lane, now, *blocks), due)
+
+    async def _work(self, item: Item) -> None:
+        """Take an item's next step, and decide when to look again."""
+        lane = Lane.OLD
+        status = None
+        is_over = False
+        try:
+            status = await locate(
+                item.id, self._chains, {MAIN: item.main_block, self._child: item.child_block}
+            )
+            if status and (status.closed or status.stage is Stage.OUT_OF_SIGHT or status.hub_id is None):
+                self._advances.open.discard(item.id)
+            if status and status.action is Action.RETRY:
+                await self._repeat_if_resent(status)
+            if status is None or self._is_over(status):
+                is_over = True  # A reorganisation reads its logs again.
+            elif status.until is not None:
+                item = item._replace(moved=status.until)
+                lane = Lane.NEW if status.is_covered else Lane.OLD
+            elif status.stage in (Stage.WITH_PANEL, Stage.IN_INBOX) and status.action is None:
+                lane = Lane.MOVING
+            elif await self._pays(status):
+                if await self._act(status):
+                    item = item._replace(moved=self._now())
+                    lane = Lane.MOVING
+                else:
+                    lane = item.lane
+        except CallReverted:
+            pass  # Another courier was faster, or a token refuses. Nothing was sent.
+        except TooMuchState:
+            # A trial costs the sender nothing. Only a repayment is worth another.
+            is_over = status is None or not self._repayment(status)
+            raise
+        except TransactionReverted as error:
+            # A token that passes the trial and then fails must not cost gas twice.
+            if status is not None and (status.action, status.chain) == (Action.DELIVER, MAIN):
+                is_over = True
+                tokens = status.letter and status.letter.tokens
+                if tokens and error.result.gas_used > BURNT_GAS:
+                    self._burning_tokens.add(tokens.main_token)
+            raise
+        finally:
+            now = self._now()
+            pause = max(PAUSE_SECONDS_MIN, (now - item.moved) / 8)
+            due = max(now + (4 * pause if lane is Lane.OLD else min(pause, PAUSE_SECONDS_MAX)), item.moved)
+            is_over = is_over or now > item.moved + self._lifetime
+            self._queue.put(item._replace(lane=lane), None if is_over else due)
+            if is_over:
+                self._advances.open.discard(item.id)
+
+    def _is_over(self, status: Status) -> bool:
+        """Return whether the rest is up to the recipient, or to the courier of another child."""
+        return status.is_done or status.action is Action.RETRY or status.chain not in self._chains
+
+    async def _pays(self, status: Status) -> bool:
+        """Return whether the next step is repaid. No budget repays the surcharge of a long inbox."""
+        head = self._replica.history.head
+        request = status.request
+        letter = status.letter
+        if not status.is_covered or status.stage in (Stage.OUT_OF_SIGHT, Stage.NO_PANEL):
+            return False
+        if status.action is Action.RELAY and request is not None:
+            age = max(head.timestamp, self._node.chain.head.timestamp) - request.time
+            return age <= LAST_RELAY_SECONDS and self._pays_for_gas(request.callback_gas, 0, is_repaid=True)
+        if status.action is Action.DELIVER and letter is not None and letter.target != MAIN:
+            # Only its delivery repays an answer, whatever the price has become.
+            return self._is_own(letter) or self._pays_for_gas(letter.gas, len(letter.encode()))
+        if letter is not None and letter.target == MAIN and (tokens := letter.tokens):
+            return tokens.main_token not in self._burning_tokens
+        if status.action is Action.FORWARD and letter is not None and letter.answer:
+            price = await costs.entry_price(self._main, self._child, len(letter.encode()), head.base_fee)
+            return price <= max(status.reward + self._repayment(status), forward_reward(head.base_fee))
+        return True
+
+    def _pays_for_gas(self, gas: int, size: int, *, is_repaid: bool = False) -> bool:
+        """Return whether a callback on the child pays the lowest price that the operator accepts."""
+        price = self._node.chain.mempool.min_tip
+        if costs.pays_for_gas(gas, size, self._replica.history.head.base_fee, price, is_repaid=is_repaid):
+            return True
+        reason = f"a callback of {gas:,} gas is not paid for at the operator's price of {price:,} wei"
+        self._warn("courier_skipped", reason=reason, remedy="its sender can run `noria child deliver`")
+        return False
+
+    def _is_own(self, letter: Letter) -> bool:
+        """Return whether a letter answers a request that this courier has relayed."""
+        return letter.answer is not None and letter.answer.courier == self.address
+
+    def _repayment(self, status: Status) -> int:
+        """Return what the delivery of an answer pays this courier."""
+        letter = status.letter
+        if status.request and letter and letter.answer and self._is_own(letter):
+            return min(letter.answer.cost, status.request.budget)
+        return 0
+
+    async def _act(self, status: Status) -> bool:
+        """Send the transaction that is due. Return False if it must wait for a block."""
+        account = self._account
+        if status.action in (None, Action.FINALIZE):
+            return False  # The operator commits and finalises.
+        if status.action is Action.CLAIM:
+            proof = status.message and self._replica.message_proof(status.message.index)
+            if not proof or not proof.is_final:
+                return False
+            call = claim_call(self._child, proof.batch.n, proof.message, proof.path)
+            await account.main.send_call(CHAIN_HUB, call, timeout_seconds=INCLUSION_SECONDS)
+        elif status.action is Action.RELAY and status.request is not None:
+            if not await reach_time(self._main, account.main, status.request.time):
+                return False
+            if not await self._may_advance(status.request):
+                return False
+            await self._relay(status, status.request)
+        else:
+            try:
+                await self._call(status)
+            except TooMuchState:
+                if await self._resend(status):
+                    return True
+                raise TooMuchState(f"the callback of 0x{status.id.hex()} reads too much state") from None
+        _log.info("courier_step", id=f"0x{status.id.hex()}", step=str(status.action))
+        return True
+
+    async def _call(self, status: Status) -> None:
+        account = self._account
+        data, value, gas = portal_call(status, self._child)
+        needed = await self._chains[status.chain].estimate_gas(account.address, PORTAL, data, value)
+        if gas and status.chain == MAIN and needed > gas:
+            raise CallReverted("the token needs more gas than the reward pays for")
+        sender = account.main if status.chain == MAIN else account.child
+        gas = max(gas, needed) if gas else with_margin(needed, data)
+        await sender.send_call(PORTAL, data, value, gas=gas, timeout_seconds=INCLUSION_SECONDS)
+
+    async def _resend(self, status: Status) -> bool:
+        """Resend a letter that the child has refused, if that repays the courier. Return whether it did."""
+        letter = status.letter
+        if letter is None or not self._is_own(letter):
+            return False
+        if not await can_resend(self._main, letter, self.address):
+            self._advances.refuse(status.id, self._now())
+            return False
+        if await resend_price(self._main, letter) > self._repayment(status):
+            return False
+        await resend(self._main, self._account.main, letter, timeout_seconds=INCLUSION_SECONDS)
+        _log.info("courier_step", id=f"0x{status.id.hex()}", step="resend")
+        return True
+
+    async def _repeat_if_resent(self, status: Status) -> None:
+        """Give a callback the attempt that another courier has taken from it by resending its answer."""
+        letter = status.letter
+        ordered = status.request.callback_gas if status.request else 0
+        if letter is None or letter.gas >= ordered or self._is_own(letter):
+            return
+        if not self._pays_for_gas(ordered, len(letter.encode())):
+            return
+        data = deliver_call(letter)
+        gas = deliver_gas_limit(replace(letter, gas=ordered))
+        # A callback that fails is up to its recipient, as after any first attempt.
+        with suppress(CallReverted, TooMuchState, TransactionReverted):
+            if await self._account.child_access.estimate_gas(self.address, PORTAL, data, 0) <= gas:
+                await self._account.child.send_call(PORTAL, data, gas=gas, timeout_seconds=INCLUSION_SECONDS)
+                _log.info("courier_step", id=f"0x{status.id.hex()}", step=str(status.action))
+
+    async def _may_advance(self, request: Asked) -> bool:
+        """Return False if a relay risks too much on a chain without the fork ``repairs``."""
+        source = await read_source(self._main, request.source)
+        objection = self._advances.objection(source.terms.fee if source else 0, self._now())
+        if objection is None or await has_repairs(self._main, self._child):
+            return True
+        remedy = "let the main chain adopt the fork repairs: see `noria network upgrade`"
+        self._warn("courier_limited", reason=objection, remedy=remedy)
+        return False
+
+    async def _relay(self, status: Status, request: Asked) -> None:
+        # The hub's price can double before the block. The courier never pays more than the child can repay.
+        account = self._account
+        value = min(status.value, request.budget)
+        # Other workers must count the request before this one waits.
+        self._advances.open.add(request.id)
+        steps = RESERVE_FORWARDS + len(self._advances.open)
+        reserve = steps * forward_reward(self._replica.history.head.base_fee)
+        if await self._main.balance(account.address) < self._relaying_wei + value + reserve:
+            self._advances.open.discard(request.id)
+            raise InsufficientFunds(
+                "the courier cannot pay for more requests until its earnings arrive: send money to "
+                f"{checksum_address(account.address)} on the main chain"
+            )
+        self._relaying_wei += value
+        try:
+            data = portal_call(status, self._child).data
+            await account.main.send_call(PORTAL, data, value, timeout_seconds=INCLUSION_SECONDS)
+        finally:
+            self._relaying_wei -= value

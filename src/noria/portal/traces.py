@@ -1,0 +1,103 @@
+"""Finds the traces of one request or letter in logs: its events, its entry, its message and its batch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from noria.bindings.access import ChainAccess
+from noria.bindings.logs import pages, scan
+from noria.bindings.portal.events import StepEvent, decode_step
+from noria.bindings.portal.letters import Letter
+from noria.childchain.hub import events as hub
+from noria.childchain.hub.views import read_batch_hash
+from noria.childchain.messages import Batch, EntryKind, Message
+from noria.execution.system_contracts import CHAIN_HUB, GATEWAY, PORTAL
+from noria.portal.status import Step
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Hash32
+
+_E = TypeVar("_E", bound=StepEvent)
+
+
+class Trace:
+    """The events of one chain with an id or a letter's hash, read backwards only as far as necessary."""
+
+    def __init__(self, access: ChainAccess, chain: int, key: Hash32, first: int, head: int) -> None:
+        self._access = access
+        self._chain = chain
+        self._topics = [None, [key]]
+        self._head = head
+        self._older = pages(access, PORTAL, self._topics, first, head)
+        self.steps: list[Step] = []
+
+    async def extend(self) -> bool:
+        """Read one more page. Return False if there is none."""
+        logs = await anext(self._older, None)
+        self.steps[:0] = (Step(self._chain, event, log) for log in logs or () if (event := decode_step(log)))
+        return logs is not None
+
+    async def find(self, kind: type[_E], test: Callable[[_E], bool] = bool) -> tuple[_E, Step] | None:
+        """Return the newest event that passes a test. It may be newer than the previous search."""
+        head = (await self._access.head()).number
+        logs = await scan(self._access, PORTAL, self._topics, self._head + 1, head)
+        self.steps += (Step(self._chain, event, log) for log in logs if (event := decode_step(log)))
+        self._head = max(self._head, head)
+        while True:
+            for step in reversed(self.steps):
+                if isinstance(step.event, kind) and test(step.event):
+                    return step.event, step
+            if not await self.extend():
+                return None
+
+
+async def find_entry(
+    main: ChainAccess, child: int, letter_hash: Hash32, block: int
+) -> tuple[int, Letter] | None:
+    """Return the index and the letter of the entry that a main-chain block queued."""
+    for log in await main.logs(
+        [CHAIN_HUB], [[hub.topic_of(hub.Queued)], [hub.child_topic(child)]], block, block
+    ):
+        event = hub.decode_event(log)
+        if (
+            isinstance(event, hub.Queued)
+            and event.entry.kind == EntryKind.LETTER
+            and keccak256(event.entry.raw) == letter_hash
+            and (letter := Letter.decode(event.entry.raw))
+        ):
+            return event.index, letter
+    return None
+
+
+async def find_message(child: ChainAccess, letter: Letter, block: int) -> Message | None:
+    """Return the message with which a child's block sent a letter."""
+    logs = await child.logs([GATEWAY], [None, None, [Hash32(PORTAL.rjust(32, b"\0"))]], block, block)
+    target = int.from_bytes(letter.hash)
+    return next((each for each in map(hub.decode_message, logs) if each and each.chain == target), None)
+
+
+async def find_batch(main: ChainAccess, child: int, block: int, first: int) -> Batch | None:
+    """Return the batch that holds a child's block. It bisects, because these logs hold the whole child."""
+    topics = [[hub.topic_of(hub.Committed), hub.topic_of(hub.Escaped)], [hub.child_topic(child)]]
+
+    async def newest(low: int, high: int) -> Batch | None:
+        """Return the newest standing batch of these blocks, or a near one that is closer to the target."""
+        async for logs in pages(main, CHAIN_HUB, topics, low, high):
+            events = map(hub.decode_event, logs)
+            batches = [each.batch for each in events if isinstance(each, hub.Committed | hub.Escaped)]
+            for batch in sorted(batches, key=lambda each: max(each.first - block, block - each.last)):
+                if await read_batch_hash(main, child, batch.n) == batch.hash:
+                    return batch
+        return None
+
+    last = (await main.head()).number
+    while first <= last:
+        middle = (first + last) // 2
+        batch = await newest(first, middle)
+        if batch is None or batch.last < block:
+            first = middle + 1
+        elif batch.first > block:
+            last = min(batch.number, middle) - 1
+        else:
+            return batch
+    return None

@@ -1,0 +1,1 @@
+"""Reads the user's source: what it uses, and where the sandbox would change its result."""
