@@ -37,7 +37,7 @@ from noria.childchain.genesis import child_engine_json
 from noria.childchain.hub.events import Committed, Finalized, topic_of
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.operator.policy import COMMIT_SECONDS
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.accounts import dev_accounts
 from noria.execution.mempool.intrinsic import TOKEN_FLOOR_GAS
 from noria.execution.spec.chain_spec import dev_spec

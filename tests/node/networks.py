@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from noria.cli.network.commands import node_status
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.parameters import DEVNET, ChainParameters
 from noria.node.devnet.creation import NetworkPlan, make_network

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.light.folder import write_folder
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.processes import start_nodes, stop_nodes

@@ -12,7 +12,7 @@ import pytest
 from noria.cli.mining.folder import MineFolder
 from noria.cli.network.group.candidate import Candidate
 from noria.cli.network.group.folder import Member, load_member, save_member
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.founding import founding_spec
 from noria.node.group.genesis import FUND, PARAMETERS

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from noria.cli.network.group.folder import load_member, running_pid
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria

@@ -23,9 +23,10 @@ from noria.cli.app.session import (
     valid_name,
 )
 from noria.cli.run.display import show_log
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, address_option, amount_option
+from noria.cli.shared.node_access import NodeOption, address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.hosting.client.backups import Backup

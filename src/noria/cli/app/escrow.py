@@ -10,9 +10,10 @@ import typer
 
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.cli.app.session import ForceOption, NameArgument, dates, money_fields, paid_for, session
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
+from noria.cli.shared.node_access import NodeOption, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.hosting.client.owner import Owner

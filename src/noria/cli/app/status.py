@@ -20,9 +20,10 @@ from noria.cli.app.session import (
     session,
     show_bytes,
 )
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, connected
+from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show, warn
 from noria.hosting.client.lease import find_app

@@ -13,9 +13,10 @@ from noria.childchain.client.names import find_child
 from noria.childchain.client.payments import reach_operator, sign_payment, submit
 from noria.childchain.genesis import child_chain_id
 from noria.cli.shared.child_options import ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, address_option, connected
+from noria.cli.shared.node_access import address_option, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show
 from noria.execution.system_contracts import PORTAL

@@ -13,9 +13,10 @@ from noria.childchain.client.progress import print_step
 from noria.childchain.client.session import Session
 from noria.cli.child.session import run_session
 from noria.cli.shared.child_options import ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, connected
+from noria.cli.shared.node_access import connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
 from noria.portal.client import delivery

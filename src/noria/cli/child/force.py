@@ -11,9 +11,10 @@ from noria.childchain.client import forcing
 from noria.childchain.client.session import Session
 from noria.cli.child.session import run_session
 from noria.cli.shared.child_options import ChildArgument, ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, address_option, amount_option
+from noria.cli.shared.node_access import address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show
 from noria.primitives.errors import BadArgument, bad_argument

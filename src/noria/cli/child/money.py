@@ -14,9 +14,10 @@ from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Transfer
 from noria.cli.child.session import claim_fields, run_session, token_fields, transfer_fields
 from noria.cli.shared.child_options import MAX_FEE, ChildArgument, MaxFeeOption, ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, address_option, amount_option
+from noria.cli.shared.node_access import address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.portal.client import leaving, tokens

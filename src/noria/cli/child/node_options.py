@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.node_access import JsonOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.server_options import AllowedHostOption, CorsOption, HostOption
 
 FIRST_PORT: Final = 8601

@@ -26,9 +26,9 @@ from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
 from noria.cli.child.courier import hire
 from noria.cli.child.node_options import FIRST_PORT, Serving
-from noria.cli.shared.version import client_version
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
+from noria.operate.version import client_version
 from noria.portal.relayer.service import Courier
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount

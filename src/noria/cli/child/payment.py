@@ -10,8 +10,8 @@ from noria.bindings.access import ChainAccessError
 from noria.childchain.client.names import find_child
 from noria.childchain.client.payments import reach_operator, repeat_caution, send_payment, sign_payment
 from noria.childchain.genesis import child_chain_id
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.node_access import connected
+from noria.client.providers.endpoint import Endpoint
 from noria.primitives.addresses import parse_address
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import PrivateKey

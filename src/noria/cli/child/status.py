@@ -26,8 +26,9 @@ from noria.childchain.hub.views import read_child, read_count
 from noria.childchain.replica.chain import Replica
 from noria.cli.child.session import message_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, address_option, connected
+from noria.cli.shared.node_access import address_option, connected
 from noria.cli.shared.output import note, show
 from noria.client.wallet import open_wallet
 from noria.node.logs import configure_logging

@@ -11,8 +11,8 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show, warn
 from noria.datasets.arguments import describe_arguments, describe_choices

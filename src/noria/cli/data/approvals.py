@@ -18,8 +18,9 @@ from noria.cli.data.owner_options import (
     open_folder,
     published,
 )
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, address_option, connected
+from noria.cli.shared.node_access import address_option, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import confirm, note, show, warn
 from noria.cli.shared.quantities import parse_fuel

@@ -10,9 +10,10 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.data.inquiries import DataSetsArgument, by_label, split_words
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option, connected
+from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, warn
 from noria.cli.shared.quantities import parse_seconds

@@ -21,9 +21,10 @@ from noria.cli.data.owner_options import (
     published,
 )
 from noria.cli.data.sample import agreed_sample, checked_sample
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, amount_option, connected
+from noria.cli.shared.node_access import amount_option, connected
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import confirm, note, show, warn
 from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet

@@ -8,8 +8,8 @@ from typing import Annotated, Final
 
 import typer
 
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.output import confirm, note, show, warn
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.invention import ROWS, ROWS_MAX, ROWS_MIN, InventedSample, invent_sample

@@ -12,8 +12,9 @@ import typer
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.cli.job.confidential import rule_option
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
+from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.client.job.setup import Connected
 from noria.market.enclaves.evidence import EnclaveRejected, Objection
 from noria.market.enclaves.rule import EnclaveRule

@@ -34,8 +34,9 @@ from noria.cli.job.store import (
     node_of,
     opened_journal,
 )
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
+from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.client.providers.local_network import NoNode
 from noria.market.requester.journal import DELETED, StoredJob
 from noria.market.requester.status import Reason, confidentiality

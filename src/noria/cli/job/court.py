@@ -6,8 +6,9 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption
+from noria.cli.shared.node_access import NodeOption
 
 app = typer.Typer(help="Inspect the court's cases.", no_args_is_help=True)
 

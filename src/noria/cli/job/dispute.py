@@ -11,8 +11,9 @@ import typer
 
 from noria.cli.job.chain import read_dispute_values
 from noria.cli.job.store import find_job, node_of, opened_journal, wallet_of
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
+from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import note
 from noria.client.disputes.consent import obtain_consent
 from noria.client.disputes.driver import Pursuit

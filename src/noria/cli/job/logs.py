@@ -8,8 +8,8 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.job.store import JobArgument, find_job, job_values, opened_journal
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import checksum_address

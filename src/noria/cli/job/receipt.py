@@ -10,8 +10,8 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.job.receipt_rerun import CannotRerun, rerun
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.client.receipt_enclaves import enclave_values
 from noria.client.receipt_files import CheckedFile, verify_receipt_file
 from noria.primitives.addresses import checksum_address

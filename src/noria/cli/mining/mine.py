@@ -17,8 +17,9 @@ from noria.cli.mining.network import NetworkTarget, chain_files, find_target
 from noria.cli.mining.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.report import EventReporter
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, amount_option
+from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.node_options import (
     CheckpointOption,
     ExternalOption,

@@ -33,19 +33,13 @@ from noria.cli.mining.leaving import leave_registry, pay_out, send_command, why_
 from noria.cli.mining.options import CAPACITY_MAX
 from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
 from noria.cli.mining.resume import resume
-from noria.cli.shared.endpoint import Endpoint, RpcRefused
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import private_key_of
-from noria.cli.shared.node_access import (
-    JsonOption,
-    NodeOption,
-    RpcOption,
-    address_option,
-    amount_option,
-    rpc_url,
-)
+from noria.cli.shared.node_access import NodeOption, RpcOption, address_option, amount_option, rpc_url
 from noria.cli.shared.output import warn
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
+from noria.client.providers.endpoint import Endpoint, RpcRefused
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore
 from noria.execution.contract import Consensus

@@ -20,7 +20,6 @@ from noria.cli.mining.onboarding import MiningRun
 from noria.cli.mining.options import MiningOptions
 from noria.cli.mining.oracle import with_environment
 from noria.cli.mining.report import EventReporter
-from noria.cli.shared.version import client_version
 from noria.client.providers.local_network import miner_pointer_file
 from noria.client.providers.saved_network import SavedNetworkError
 from noria.client.sponsors import seek_admission
@@ -29,6 +28,7 @@ from noria.node.errors import InvalidSetting, KeyInUse
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
+from noria.operate.version import client_version
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import BadArgument, NodeError, OperationError

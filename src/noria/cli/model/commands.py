@@ -10,8 +10,9 @@ from typing import Annotated
 import typer
 
 from noria.cli.model import serve
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, requester_access
+from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.inference.models.builtin import BUILT_IN, install_built_in
 from noria.inference.models.download import discard
 from noria.inference.models.errors import InvalidModelName, UnknownModel

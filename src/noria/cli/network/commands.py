@@ -27,8 +27,8 @@ from noria.cli.network.local_nodes import Until, await_milestone, node_status, p
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs, with_programs
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.network.upgrade.local import report_forks
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.client.providers import saved_network
 from noria.client.providers.local_network import pointed_folder, pointer_file

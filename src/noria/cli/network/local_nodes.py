@@ -10,7 +10,7 @@ from typing import Any, Final
 from noria.cli.mining.jury import court_lines
 from noria.cli.mining.report import enclave_line
 from noria.cli.network.group.output import note
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 from noria.node.devnet.processes import running

@@ -12,9 +12,9 @@ import typer
 
 from noria.cli.network.folder import DEFAULT_FOLDER
 from noria.cli.network.upgrade.commands import chain_app
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import RpcVariableOption, rpc_url
+from noria.client.providers.endpoint import Endpoint
 from noria.light.checkpoints import format_checkpoint, parse_checkpoint
 from noria.light.errors import LightError
 from noria.node.config import KEEP_DAYS_MAX, KEEP_DAYS_MIN

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import typer
 
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.node_options import ConfigOption, DataDirOption, load_settings
 
 app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)

@@ -13,10 +13,10 @@ import structlog
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.cli.node.dev_state_files import dump_file, load_file
-from noria.cli.shared.version import client_version
 from noria.execution.dev.contracts import STAND_IN_ROSTER
 from noria.execution.events import HeadEvent
 from noria.node.dev.node import DevConfig, DevNode
+from noria.operate.version import client_version
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed

@@ -9,9 +9,9 @@ import msgspec
 import typer
 
 from noria.cli.shared.checks import print_checks
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.local_network import miner_url
 from noria.node.doctor import check_reachability, run_checks
 

@@ -10,11 +10,11 @@ import uvloop
 
 from noria.cli.mining.enclave import notify_if_simulated
 from noria.cli.node.gateway import serving_gateway
-from noria.cli.shared.version import client_version
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
+from noria.operate.version import client_version
 from noria.primitives.errors import bad_argument
 from noria.rpc.backend import Backend
 from noria.rpc.config import InvalidRpcConfig, RpcConfig

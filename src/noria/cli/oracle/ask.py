@@ -10,9 +10,10 @@ from noria.cli.oracle.loading import ComputationOptions, InputOption, load_sourc
 from noria.cli.oracle.session import run_as, run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions
 from noria.cli.oracle.trial import check_source
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
+from noria.cli.shared.node_access import NodeOption, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
 from noria.oracle.client.account import OracleAccount

@@ -23,9 +23,10 @@ from noria.cli.oracle.feed_options import (
 from noria.cli.oracle.session import run_as
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption, parse_arg_options
 from noria.cli.oracle.trial import check_source
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, address_option
+from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
 from noria.cli.shared.quantities import parse_value

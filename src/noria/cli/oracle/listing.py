@@ -14,8 +14,9 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.cli.oracle.descriptions import conclusion, describe_money, describe_terms, money_warning, table
 from noria.cli.oracle.session import run_on_node
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption
+from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.output import note, show
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.clock import chain_now

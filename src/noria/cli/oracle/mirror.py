@@ -13,9 +13,10 @@ from noria.childchain.client.payments import reach_operator
 from noria.childchain.genesis import child_chain_id
 from noria.cli.oracle.session import run_on_node
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption, ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, address_option, amount_option
+from noria.cli.shared.node_access import address_option, amount_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note
 from noria.client.providers.rpc_access import RpcAccess

@@ -9,9 +9,10 @@ import typer
 from noria.cli.oracle.descriptions import describe_money, money_warning
 from noria.cli.oracle.feed_options import positive_amount
 from noria.cli.oracle.session import run_as
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption, address_option
+from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
 from noria.oracle.client.account import OracleAccount

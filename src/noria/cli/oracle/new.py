@@ -21,8 +21,8 @@ from noria.cli.oracle.source_options import (
     named_values,
 )
 from noria.cli.oracle.trial import describe, heed, trial_of
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import show
 from noria.primitives.hexes import format_data

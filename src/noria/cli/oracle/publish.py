@@ -17,9 +17,10 @@ from noria.cli.oracle.loading import (
 from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption
 from noria.cli.oracle.trial import check_source, heed, run_computation
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import JsonOption, NodeOption
+from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, show
 from noria.client.providers.rpc_access import RpcAccess

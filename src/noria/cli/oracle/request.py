@@ -24,8 +24,8 @@ from noria.childchain.operator.execution import ChildExecution
 from noria.cli.oracle.descriptions import table
 from noria.cli.oracle.session import run_on_node
 from noria.cli.shared.child_options import ParentOption
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption
 from noria.cli.shared.output import note, show, warn
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.computations.typed_values import show_data

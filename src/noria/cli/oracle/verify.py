@@ -12,8 +12,9 @@ import typer
 from noria.cli.oracle.descriptions import conclusion, table
 from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.trial import packaged_programs
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption
+from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.output import note, show
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.explanation import explain_feed, explain_request

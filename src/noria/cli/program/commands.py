@@ -13,9 +13,10 @@ import typer
 from noria._core import INSTRUMENTER_VERSION, InvalidProgram, instrument
 from noria._core import inspect as inspect_module
 from noria.cli.run.program import read_module
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, amount_option
+from noria.cli.shared.node_access import NodeOption, amount_option
 from noria.primitives.errors import OperationError
 from noria.work.attachments import attachments
 from noria.work.results.decode import printable

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.output import note, warn
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.local_network import NODE_VARIABLE, local_networks, miner_url
 from noria.client.providers.node_url import DEFAULT_URL
 from noria.client.providers.saved_network import load_network
@@ -48,7 +48,6 @@ RpcOption = Annotated[str | None, _rpc_option()]
 """The node of a command that calls `rpc_url`."""
 RpcVariableOption = Annotated[str | None, _rpc_option(envvar="NORIA_RPC", show_envvar=False)]
 """`RpcOption` for the commands that were released with a variable of their own."""
-JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 MaxPriceOption = Annotated[
     str | None,
     typer.Option(

@@ -30,34 +30,37 @@ def with_groups(command: Callable[..., None]) -> Callable[..., None]:
 
     @functools.wraps(command)
     def expanded(**values: Any) -> None:
-        _call(command, values)
+        call_with_groups(command, values)
 
-    options = list(_options(command))
+    options = list(options_of(command))
     expanded.__signature__ = Signature(options)  # type: ignore[attr-defined]
     expanded.__annotations__ = {option.name: option.annotation for option in options}
     return expanded
 
 
 @functools.cache
-def _parameters(target: Callable[..., Any]) -> tuple[Parameter, ...]:
-    return tuple(signature(target, eval_str=True).parameters.values())
+def evaluated_signature(target: Callable[..., Any]) -> Signature:
+    """Return the signature of a command or a group, with its annotations evaluated."""
+    return signature(target, eval_str=True)
 
 
 def _is_group(parameter: Parameter) -> bool:
     return isinstance(parameter.annotation, type) and is_dataclass(parameter.annotation)
 
 
-def _options(target: Callable[..., Any]) -> Iterator[Parameter]:
-    for parameter in _parameters(target):
+def options_of(target: Callable[..., Any]) -> Iterator[Parameter]:
+    """Yield the parameters of a command, with the fields of each group in its place."""
+    for parameter in evaluated_signature(target).parameters.values():
         if _is_group(parameter):
-            yield from _options(parameter.annotation)
+            yield from options_of(parameter.annotation)
         else:
             yield parameter.replace(kind=Parameter.KEYWORD_ONLY)
 
 
-def _call(target: Callable[..., Any], values: Mapping[str, Any]) -> Any:
+def call_with_groups(target: Callable[..., Any], values: Mapping[str, Any]) -> Any:
+    """Build a command's groups from the values of its options, and call it."""
     arguments = {
-        each.name: _call(each.annotation, values) if _is_group(each) else values[each.name]
-        for each in _parameters(target)
+        each.name: call_with_groups(each.annotation, values) if _is_group(each) else values[each.name]
+        for each in evaluated_signature(target).parameters.values()
     }
     return target(**arguments)

@@ -3,12 +3,56 @@
 from __future__ import annotations
 
 import json
+import signal
 import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import KW_ONLY, dataclass
 
 import typer
 
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
+
+
+@dataclass(frozen=True, slots=True)
+class Output:
+    """A command's result, for people and for programs.
+
+    Attributes
+    ----------
+    text
+        What the command prints by default. An empty text prints nothing.
+    json
+        What it prints with ``--json``. Bytes appear in hexadecimal, after ``0x``.
+    indent
+        The JSON's indentation. By default it takes one line.
+    failure
+        The error that ends the command after its result is printed, as when a check has failed.
+    """
+
+    text: str
+    json: object
+    _: KW_ONLY
+    indent: int | None = None
+    failure: Exception | None = None
+
+    def print(self, *, as_json: bool) -> None:
+        """Write one of the two forms to standard output."""
+        if as_json:
+            print(json_text(self.json, self.indent), flush=True)
+        elif self.text:
+            print(self.text, flush=True)
+
+
+def json_text(value: object, indent: int | None = None) -> str:
+    """Return a value as the JSON of a command."""
+    return json.dumps(value, indent=indent, default=_hexadecimal)
+
+
+def _hexadecimal(data: bytes) -> str:
+    return "0x" + data.hex()
 
 
 def show(json_output: bool, text: str, /, **fields: object) -> None:
@@ -26,9 +70,28 @@ def warn(message: str) -> None:
     typer.echo(f"warning: {one_line(message)}", err=True)
 
 
+@contextmanager
+def interruptible() -> Iterator[None]:
+    """Let Ctrl-C end a blocking call at once. An event loop's handler would only cancel its task."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
+
+
+def ask(question: str) -> bool:
+    """Return whether the user at the terminal agrees."""
+    with interruptible():
+        return typer.confirm(question, err=True)
+
+
 def confirm(question: str, yes: bool) -> None:
     """Return only if the user agrees."""
     if not yes and not sys.stdin.isatty():
         raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
-    if not yes and not typer.confirm(question, err=True):
+    if not yes and not ask(question):
         raise OperationError("nothing has changed")

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import typer
 from platformdirs import user_data_path
 
+from noria.cli.shared.output import interruptible
 from noria.primitives.errors import OperationError
 from noria.primitives.text import as_utf8
 
@@ -40,7 +41,8 @@ def read_password(file: Path | None, prompt: str, *, confirm: bool = False) -> s
         return lines[0] if lines else ""
     if not sys.stdin.isatty():
         raise OperationError("cannot prompt for a password without a terminal: use --password-file")
-    return str(typer.prompt(prompt, hide_input=True, confirmation_prompt=confirm, err=True))
+    with interruptible():
+        return str(typer.prompt(prompt, hide_input=True, confirmation_prompt=confirm, err=True))
 
 
 def read_secret_file(path: Path, option: str, *, is_password: bool = False) -> str:
@@ -49,7 +51,7 @@ def read_secret_file(path: Path, option: str, *, is_password: bool = False) -> s
     A password keeps its byte-order mark, because existing keys may be encrypted with it.
     """
     try:
-        with path.open("rb") as file:
+        with interruptible(), path.open("rb") as file:
             data = file.read(MAX_SECRET_FILE_BYTES + 1)
     except OSError as error:
         raise OperationError(f"{option} {path}: {error.strerror}") from None

@@ -8,8 +8,9 @@ from typing import Annotated, Any
 
 import typer
 
+from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import JsonOption, NodeOption, address_option, amount_option
+from noria.cli.shared.node_access import NodeOption, address_option, amount_option
 from noria.cli.shared.output import note, show
 from noria.client.wallet import new_wallet, open_wallet
 from noria.primitives.addresses import checksum_address

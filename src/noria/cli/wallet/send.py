@@ -11,11 +11,11 @@ import typer
 
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption
-from noria.cli.shared.endpoint import Endpoint, RpcRefused, parse_quantity
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import KeyOptions, private_key_of
 from noria.cli.shared.node_access import RpcVariableOption, amount_option, rpc_url
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption
+from noria.client.providers.endpoint import Endpoint, RpcRefused, parse_quantity
 from noria.client.providers.node_url import DEFAULT_URL
 from noria.execution.fees import capped_tip
 from noria.primitives.addresses import checksum_address, parse_address

@@ -14,10 +14,10 @@ from noria.bindings.members import read_retired
 from noria.cli.mining.folder import ACCOUNT, NODE
 from noria.cli.network.group.folder import Member, command_for, has_chain, running_pid
 from noria.cli.network.group.output import say
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import parse_seconds
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import AccountError, Keystore
 from noria.node.group.errors import GroupError, InvalidInvitation, WrongCode

@@ -18,7 +18,7 @@ from noria.cli.mining.leaving import leave_registry, send_command
 from noria.cli.mining.registration import read_bond
 from noria.cli.network.group.folder import Member, has_chain, running_pid
 from noria.cli.network.group.output import Progress
-from noria.cli.shared.endpoint import Endpoint
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import wallet_folder
 from noria.client.wallet_jobs import find_jobs

@@ -19,9 +19,9 @@ from noria.cli.network.group.folder import Member, command_for, has_chain, load_
 from noria.cli.network.group.leaving import StillVoting, confirm_loss, leave_voting_set
 from noria.cli.network.group.output import say
 from noria.cli.network.upgrade.advice import coming_forks, fork_problems
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.node_access import answering_url
 from noria.cli.shared.output import warn
+from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, forget_network, load_network
 from noria.client.wallet import wallet_address

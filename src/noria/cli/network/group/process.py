@@ -31,8 +31,8 @@ from noria.cli.network.group.output import Progress, say
 from noria.cli.network.group.service import Autostart
 from noria.cli.network.group.using import admit_own_accounts, select_own_network
 from noria.cli.network.reporter_programs import with_programs
-from noria.cli.shared.endpoint import Endpoint
 from noria.cli.shared.output import warn
+from noria.client.providers.endpoint import Endpoint
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.storage.data_dir import SPEC_FILE, save_spec

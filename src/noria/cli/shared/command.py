@@ -1,0 +1,92 @@
+"""The frame of every command: it expands option groups, runs the event loop and prints the result."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Sequence
+from inspect import Parameter, Signature, iscoroutine
+from typing import Annotated, Any, Final, get_args
+
+import typer
+
+from noria.cli.shared.help import examples as epilogue
+from noria.cli.shared.option_groups import call_with_groups, evaluated_signature, options_of
+from noria.cli.shared.output import Output, note
+
+JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+_JSON: Final = Parameter("json_output", Parameter.KEYWORD_ONLY, default=False, annotation=JsonOption)
+
+
+def command(
+    app: typer.Typer,
+    name: str | None = None,
+    *,
+    examples: Sequence[str] = (),
+    interrupted: str | None = None,
+    **settings: Any,
+) -> Callable[[Callable[..., Any]], Callable[..., None]]:
+    """Register a function or a coroutine function as a command of `app`.
+
+    A parameter that is a dataclass stands for its fields, as `option_groups` explains. A command that returns
+    an `Output` gets ``--json`` as its last option. It declares ``json_output`` itself only if it prints while
+    it runs, or if the option needs another place or help.
+
+    Parameters
+    ----------
+    examples
+        The command lines at the end of the help.
+    interrupted
+        What the user should know or do after Ctrl-C.
+    settings
+        Further arguments of `typer.Typer.command`.
+
+    Examples
+    --------
+    ::
+
+        @command(app, examples=["noria height"])
+        async def height(*, node: NodeOption = None) -> Output:
+            async with connected(node) as access:
+                head = await access.head()
+            return Output(f"block {head.number}", {"number": head.number})
+    """
+
+    def register(body: Callable[..., Any]) -> Callable[..., None]:
+        @functools.wraps(body)
+        def framed(**values: Any) -> None:
+            _run(body, values, interrupted)
+
+        options = _options(body)
+        framed.__signature__ = Signature(options)  # type: ignore[attr-defined]
+        framed.__annotations__ = {option.name: option.annotation for option in options}
+        epilog = epilogue(*examples) if examples else None
+        return app.command(name, epilog=epilog, **settings)(framed)
+
+    return register
+
+
+def _options(body: Callable[..., Any]) -> list[Parameter]:
+    options = list(options_of(body))
+    returned = evaluated_signature(body).return_annotation
+    reports = returned is Output or Output in get_args(returned)
+    if reports and all(option.name != _JSON.name for option in options):
+        options.append(_JSON)
+    return options
+
+
+def _run(body: Callable[..., Any], values: dict[str, Any], interrupted: str | None) -> None:
+    try:
+        output = call_with_groups(body, values)
+        if iscoroutine(output):
+            import asyncio  # It would delay the commands that need no loop.
+
+            output = asyncio.run(output)
+    except KeyboardInterrupt:
+        if interrupted is not None:
+            note(f"interrupted: {interrupted}")
+        raise
+    if output is None:
+        return
+    output.print(as_json=values[_JSON.name])
+    if output.failure is not None:
+        raise output.failure
