@@ -17,7 +17,6 @@ from noria.bindings.market.calls import (
     refund_call,
     update_call,
 )
-from noria.cli.mining.registration import register_call, unbond_call, withdraw_call
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount
@@ -29,6 +28,7 @@ from noria.execution.system_contracts import (
     NORIA_CONTRACTS,
     PROGRAM_REGISTRY,
 )
+from noria.operate.miner.registration import register_call, unbond_call, withdraw_call
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, ZERO_ADDRESS, Address, Hash32
 from tests.chain.harness import PROGRAM, key

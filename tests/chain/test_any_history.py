@@ -29,7 +29,6 @@ from noria._core import keccak256
 from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.tree import KnownBlock
 from noria.chain.recovery import open_chain
-from noria.cli.mining.registration import unbond_call, withdraw_call
 from noria.consensus.blocks import Block, decode_block
 from noria.consensus.validity import Accepted, BlockState
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
@@ -39,6 +38,7 @@ from noria.execution.system_contracts import BEACON_ROOTS, CONSENSUS, MINER_REGI
 from noria.node.storage import verify
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.verify import Verified, verify_chain
+from noria.operate.miner.registration import unbond_call, withdraw_call
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, Address, Hash32
 from tests.cases import CASES

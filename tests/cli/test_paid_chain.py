@@ -12,13 +12,13 @@ import pytest
 
 from noria.cli.job.closing import close_orphaned
 from noria.cli.job.dispute import _pursue
-from noria.cli.mining.folder import KEY, PASSWORD, MineFolder
 from noria.cli.shared import node_access, paid_chain
 from noria.client.providers.local_network import FILE, HERE
 from noria.client.wallet import open_wallet
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
 from noria.execution.accounts import dev_accounts
+from noria.operate.miner.folder import KEY, PASSWORD, MineFolder
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from tests.cli.command import DevProcess, noria_dev, noria_here, rpc

@@ -21,7 +21,6 @@ from noria.bindings.market import views as contracts
 from noria.chain.blocks.store import BlockStore
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.work_archive import WorkArchive
-from noria.cli.mining.folder import MineFolder
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.wallet import open_wallet
 from noria.consensus.rules import chain_rules
@@ -35,6 +34,7 @@ from noria.node.devnet.layout import load_network
 from noria.node.storage.bls_keystore import read_keystore, read_password_file
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.verify import verify_chain
+from noria.operate.miner.folder import MineFolder
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.blobs.store import BlobStore

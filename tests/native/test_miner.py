@@ -13,7 +13,6 @@ import pytest
 from noria._core import MachineFailure
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import details_hash, terms_hash
-from noria.cli.mining.report import EventReporter, NativeEvents
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_DETAILS, BlobPart, Native, Read, native_digest
@@ -28,6 +27,7 @@ from noria.native.miner import kept, runs
 from noria.native.miner.host import Host
 from noria.native.miner.kept import KEEP_SECONDS, KeptResults
 from noria.native.outputs import pack_output
+from noria.operate.miner.events import EventReporter, NativeEvents
 from noria.primitives.types import FUEL_MAX
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id

@@ -10,10 +10,10 @@ from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import NEEDED_TIP
 from noria.childchain.client.payments import sign_payment, submit
 from noria.childchain.hub import calls, views
-from noria.cli.network.group import leaving
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet_jobs import AccountJobs
 from noria.execution.fees import DEFAULT_TIP
+from noria.operate.network.group import leaving
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.childchain.operator.shop import ALICE, BOB, HUB, OWNER, POLICY, balance, serving, settle

@@ -18,11 +18,11 @@ import pytest
 from PIL import Image
 
 from examples.render import render
-from noria.cli.mining.folder import KEY
 from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.node.devnet.processes import running
+from noria.operate.miner.folder import KEY
 from noria.work.runtimes import installed
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria, noria_here, rpc
 from tests.cli.market_network import User, running_network

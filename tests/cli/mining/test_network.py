@@ -4,16 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from noria.cli.mining.folder import MineFolder, SavedNetwork
-from noria.cli.mining.network import find_target
-from noria.cli.mining.node import LOCAL_LISTEN, MinerNode, node_config
-from noria.cli.mining.options import MiningOptions
 from noria.client.providers.light.folder import write_folder
 from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import dev_spec
 from noria.node.config import NodeConfig
 from noria.node.storage.data_dir import SPEC_FILE
+from noria.operate.miner.folder import MineFolder, SavedNetwork
+from noria.operate.miner.network import find_target
+from noria.operate.miner.node import LOCAL_LISTEN, MinerNode, node_config
+from noria.operate.miner.options import MiningOptions
 from tests.cli.command import assert_one_line_error, noria_here
 
 LOOPBACK = "/ip4/127.0.0.1/tcp/30401/p2p/12D3KooWA"

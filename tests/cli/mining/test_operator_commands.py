@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from noria.cli.mining import registration
-from noria.cli.mining.registration import register_call, unbond_call
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
+from noria.operate.miner import registration
+from noria.operate.miner.registration import register_call, unbond_call
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR

@@ -15,11 +15,12 @@ from typing import Any
 
 import pytest
 
-from noria.cli.mining.log import RotatingLog, last_lines
-from noria.cli.network.group import operating, process, service
-from noria.cli.network.group.folder import Member, running_pid
-from noria.cli.network.group.leaving import StillVoting
+from noria.cli.network.group import operating
 from noria.execution.spec.chain_spec import ChainSpec
+from noria.operate.miner.log import RotatingLog, last_lines
+from noria.operate.network.group import process, service
+from noria.operate.network.group.folder import Member, running_pid
+from noria.operate.network.group.leaving import StillVoting
 from noria.primitives.errors import OperationError
 from noria.primitives.types import ZERO_HASH
 from noria.work.folders import cache_folder

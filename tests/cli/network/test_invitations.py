@@ -9,15 +9,15 @@ from dataclasses import replace
 
 import pytest
 
-from noria.cli.mining.folder import MineFolder
-from noria.cli.network.group.candidate import Candidate
-from noria.cli.network.group.folder import Member, load_member, save_member
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.founding import founding_spec
 from noria.node.group.genesis import FUND, PARAMETERS
 from noria.node.group.invitation import GroupKeys, new_code
 from noria.node.group.old_fund import DUST
+from noria.operate.miner.folder import MineFolder
+from noria.operate.network.group.candidate import Candidate
+from noria.operate.network.group.folder import Member, load_member, save_member
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
 from tests.cli.network import test_group
 from tests.cli.network.test_group import LOCAL, QUICK_CHANGES, Computer, Computers

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from noria.cli.network import local_nodes
 from noria.cli.network.commands import _save_pointer
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
+from noria.operate.network import local_nodes
 from noria.primitives.errors import OperationError
 from tests.cli.command import assert_one_line_error, noria_here
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from noria.cli.mining.folder import read_account
 from noria.cli.mining.native import NativeOptions
-from noria.cli.network.group.folder import load_member
 from noria.node.config import load_config
 from noria.node.errors import InvalidConfiguration
+from noria.operate.miner.folder import read_account
+from noria.operate.network.group.folder import load_member
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria

@@ -15,18 +15,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.network.upgrade.advice import coming_forks, fork_problems
-from noria.cli.network.upgrade.choosing import agreed, with_time
 from noria.cli.network.upgrade.commands import chain_app, network_app, parse_time
-from noria.cli.network.upgrade.group import default_seconds
-from noria.cli.network.upgrade.single import upgrade_folder
-from noria.cli.network.upgrade.stored import StoredChain
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS
 from noria.execution.spec.upgrades import scheduled
 from noria.node.dev.node import DevConfig, DevNode
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.node_folder import NodeFolder
+from noria.operate.network.upgrade.advice import coming_forks, fork_problems
+from noria.operate.network.upgrade.choosing import agreed, with_time
+from noria.operate.network.upgrade.group import default_seconds
+from noria.operate.network.upgrade.single import upgrade_folder
+from noria.operate.network.upgrade.stored import StoredChain
 from noria.primitives.errors import BadArgument, OperationError
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
 from tests.fixtures import REPOSITORY
@@ -212,7 +212,7 @@ async def test_a_development_chain_upgrades_but_never_loses_its_blocks(
 KILLED = """
 import itertools, os, shutil, signal, sys
 from pathlib import Path
-from noria.cli.network.upgrade.single import upgrade_folder
+from noria.operate.network.upgrade.single import upgrade_folder
 
 node, seconds = Path(sys.argv[1]), int(sys.argv[2])
 for step in itertools.count():

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from noria.cli.network.group.folder import load_member, running_pid
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
+from noria.operate.network.group.folder import load_member, running_pid
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
 from tests.cli.network.test_group import LOCAL, Computer, Computers, computer, line_with  # noqa: F401

@@ -7,7 +7,6 @@ import sys
 
 import pytest
 
-from noria.cli.mining import leave_app
 from noria.execution.contract import Hosting
 from noria.hosting import messages
 from noria.hosting.hub import views
@@ -15,6 +14,7 @@ from noria.hosting.protocol import app_protocol
 from noria.node.config import NodeConfig, load_config
 from noria.node.devnet.layout import load_network
 from noria.node.errors import InvalidConfiguration
+from noria.operate.miner import hosting as leave_app
 from tests.cli.command import assert_one_line_error, noria, noria_here
 from tests.cli.network import test_group
 from tests.hosting.chain import hosting_chain

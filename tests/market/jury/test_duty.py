@@ -9,13 +9,13 @@ from noria.bindings.court import views
 from noria.bindings.court.values import SEATS, Stage
 from noria.bindings.market.views import read_eligible_price, read_miner_terms
 from noria.cli.mining.jury import CourtEvents, court_lines
-from noria.cli.mining.onboarding import report_shares
-from noria.cli.mining.registration import with_reserve
-from noria.cli.mining.report import EventReporter
-from noria.cli.mining.resume import restore_bond
 from noria.execution.spec.forks import FORKS, Fork
 from noria.market.jury import duty
 from noria.market.miner.pause import PAUSE_FILE, Pause
+from noria.operate.miner.events import EventReporter
+from noria.operate.miner.onboarding import report_shares
+from noria.operate.miner.registration import with_reserve
+from noria.operate.miner.resume import restore_bond
 from noria.primitives.types import NOR
 from tests.chain.harness import PROGRAM, Machine
 from tests.contracts.court import FALSE, TRUE, Court, court_spec

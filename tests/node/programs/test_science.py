@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from noria._core import Sandbox
-from noria.cli.network.group.folder import Member, save_member
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.node.config import NodeConfig
 from noria.node.devnet.creation import NetworkPlan, make_network
@@ -19,6 +18,7 @@ from noria.node.programs import precompile
 from noria.node.programs.files import pinned_programs, runtime_programs
 from noria.node.programs.science import MachineTooSmall, prepare_science
 from noria.node.storage.data_dir import save_spec
+from noria.operate.network.group.folder import Member, save_member
 from noria.work.folders import compiled_folder, runtimes_folder
 from noria.work.runtimes import SCIENCE, Runtime, pinned
 from noria.work.runtimes.local import module_path

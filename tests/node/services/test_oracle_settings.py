@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from noria.cli.mining.oracle import OracleOptions, with_environment
-from noria.cli.network.group.folder import Member
 from noria.node.config import load_config
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.node.devnet.settings import change_settings
 from noria.node.errors import InvalidConfiguration
+from noria.operate.network.group.folder import Member
 from noria.primitives.errors import BadArgument
 
 HOST = "api.test=127.0.0.1:8443"

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from noria.cli.mining.registration import register_call
 from noria.consensus.validity import Rejected
 from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import MINER_REGISTRY
@@ -19,6 +18,7 @@ from noria.node.errors import InvalidConfiguration
 from noria.node.full import FullNode
 from noria.node.storage.bls_keystore import write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
+from noria.operate.miner.registration import register_call
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey
 from noria.primitives.types import NOR

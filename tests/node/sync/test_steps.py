@@ -16,7 +16,6 @@ from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.chain.step_recorder import StepRecorder
 from noria.chain.step_store import StepStore
-from noria.cli.mining.registration import unbond_call
 from noria.execution.accounts import dev_accounts
 from noria.execution.chain import ExecutionChain
 from noria.execution.system_contracts import MINER_REGISTRY
@@ -30,6 +29,7 @@ from noria.network.steps import StepFollower, steps_protocol
 from noria.node.devnet.layout import load_network
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.sync.step_service import StepService
+from noria.operate.miner.registration import unbond_call
 from noria.primitives.types import NOR
 from tests.chain.harness import PARAMETERS, Machine, chain_of, fast_network, running
 from tests.chain.transfers import transfer

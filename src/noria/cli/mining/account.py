@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.mining.folder import chosen_folder, read_account
 from noria.cli.shared.node_options import load_settings
+from noria.operate.miner.folder import chosen_folder, read_account
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
 

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.mining.report import EventReporter
+from noria.operate.miner.events import EventReporter
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.text import one_line
 

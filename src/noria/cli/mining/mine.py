@@ -9,14 +9,10 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options, notify_if_simulated
-from noria.cli.mining.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
-from noria.cli.mining.network import NetworkTarget, chain_files, find_target
-from noria.cli.mining.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.cli.mining.oracle import OracleOptions
-from noria.cli.mining.report import EventReporter
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import amount_option
@@ -33,6 +29,10 @@ from noria.cli.shared.quantities import parse_fuel
 from noria.enclave.image_tools import EnclaveUnavailable
 from noria.enclave.machine import plan_launch
 from noria.node.devnet.layout import has_network
+from noria.operate.miner.events import EventReporter
+from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
+from noria.operate.miner.network import NetworkTarget, chain_files, find_target
+from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 
@@ -186,7 +186,7 @@ def mine(
         if options.enclave and not target.chain.simulated_enclaves:
             _check_machine(options.cores, is_local=target.local is not None)
         identity = home.identity()
-        from noria.cli.mining.node import MinerNode, node_config
+        from noria.operate.miner.node import MinerNode, node_config
 
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
         config = replace(config, checkpoint=checkpoint, full=bool(full), jury=jury is not False)

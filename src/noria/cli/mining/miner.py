@@ -17,22 +17,7 @@ from noria.bindings.market.calls import update_call, wake_call
 from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.cli.mining import seat
 from noria.cli.mining.account import DirOption, OwnRpcOption
-from noria.cli.mining.ask_price import price_warning, read_market_prices
 from noria.cli.mining.enclave import notify_if_simulated
-from noria.cli.mining.folder import (
-    ACCOUNT,
-    chosen_folder,
-    known_folders,
-    own_node,
-    read_account,
-    running_url,
-    sole_folder,
-)
-from noria.cli.mining.leave_app import leave_app
-from noria.cli.mining.leaving import leave_registry, pay_out, send_command, why_bound
-from noria.cli.mining.options import CAPACITY_MAX
-from noria.cli.mining.registration import register_call, send_to_registry, unbond_call
-from noria.cli.mining.resume import resume
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.keys import private_key_of
@@ -44,6 +29,21 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore
 from noria.execution.contract import Consensus
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
+from noria.operate.miner.ask_price import price_warning, read_market_prices
+from noria.operate.miner.folder import (
+    ACCOUNT,
+    chosen_folder,
+    known_folders,
+    own_node,
+    read_account,
+    running_url,
+    sole_folder,
+)
+from noria.operate.miner.hosting import leave_app
+from noria.operate.miner.leaving import leave_registry, pay_out, send_command, why_bound
+from noria.operate.miner.options import CAPACITY_MAX
+from noria.operate.miner.registration import register_call, send_to_registry, unbond_call
+from noria.operate.miner.resume import resume
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.hexes import parse_data

@@ -12,14 +12,14 @@ import typer
 from noria.bindings.access import ChainAccess
 from noria.bindings.sending import TransactionSender
 from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
-from noria.cli.mining.folder import chosen_folder, running_url
-from noria.cli.mining.leaving import leave_oracle
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import warn
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.system_contracts import REPORTER_REGISTRY
+from noria.operate.miner.folder import chosen_folder, running_url
+from noria.operate.miner.leaving import leave_oracle
 from noria.oracle.hub.views import read_seat
 from noria.oracle.panel.signer import enlistment
 from noria.primitives.errors import OperationError

@@ -13,20 +13,15 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.mining.enclave import notify_if_simulated
-from noria.cli.mining.folder import LOG
-from noria.cli.mining.log import last_lines
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.network import members
-from noria.cli.network.disk import disk_line, disk_use
 from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
 from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
-from noria.cli.network.group.output import note
-from noria.cli.network.local_nodes import Until, await_milestone, node_status, print_nodes
+from noria.cli.network.output import note
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs, with_programs
 from noria.cli.network.upgrade.commands import network_app
-from noria.cli.network.upgrade.local import report_forks
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.option_groups import with_groups
@@ -40,6 +35,11 @@ from noria.node.devnet.processes import partition as cut
 from noria.node.devnet.settings import change_settings
 from noria.node.programs.science import install_science
 from noria.node.storage.data_dir import save_spec
+from noria.operate.miner.folder import LOG
+from noria.operate.miner.log import last_lines
+from noria.operate.network.disk import disk_line, disk_use
+from noria.operate.network.local_nodes import Until, await_milestone, node_status, print_nodes
+from noria.operate.network.upgrade.local import report_forks
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import BadArgument, OperationError
 from noria.work.runtimes import install_or_warn
@@ -136,7 +136,7 @@ def up(
         raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with {options}")
     programs = install_programs(reporter_program)
     if member is not None:
-        from noria.cli.network.group import process
+        from noria.operate.network.group import process
 
         process.change_reporter_programs(folder, programs)
         member = process.change_native(folder, member, native.settings(folder, member.native))

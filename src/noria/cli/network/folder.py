@@ -7,10 +7,10 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.network.group.folder import Member, find_member
-from noria.cli.network.group.output import note
+from noria.cli.network.output import note
 from noria.client.providers.local_network import HERE, pointed_folder
 from noria.node.devnet.layout import has_network
+from noria.operate.network.group.folder import Member, find_member
 
 DEFAULT_FOLDER: Final = Path(HERE)
 

@@ -24,7 +24,7 @@ from noria.node.devnet.processes import write_pid_file
 
 MODULES: Final = (
     "noria.cli.node.command",
-    "noria.cli.node.serving",
+    "noria.operate.servers.full_node",
     "typer._adapters",
     "uvicorn.protocols.websockets.websockets_sansio_impl",
 )

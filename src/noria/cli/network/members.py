@@ -16,8 +16,7 @@ from noria.bindings.retirement import read_effect, votes_needed
 from noria.bindings.sending import TransactionSender
 from noria.cli.mining.account import miner_account
 from noria.cli.network.folder import AnyDirOption, find_folder, local_folder
-from noria.cli.network.group.folder import command_for, running_pid
-from noria.cli.network.group.output import note, say
+from noria.cli.network.output import note, say
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import confirm, warn
@@ -26,6 +25,7 @@ from noria.client.wallet import NoFaucet, faucet, open_wallet, wallet_address
 from noria.execution.spec.forks import NATIVE, REPAIRS
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.group.issued import IssuedInvitations
+from noria.operate.network.group.folder import command_for, running_pid
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError

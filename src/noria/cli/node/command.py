@@ -159,6 +159,6 @@ def node(
     # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
     given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
     settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
-    from noria.cli.node.serving import serve
+    from noria.operate.servers.full_node import serve
 
     serve(settings)

@@ -264,7 +264,7 @@ def dev(
 
     The default private keys are public. Use them only for development.
     """
-    from noria.cli.node.dev_server import rpc_settings, serve
+    from noria.operate.servers.dev import rpc_settings, serve
 
     for clash, names in (
         (no_mining and block_time is not None, "--no-mining and --block-time"),

@@ -9,9 +9,9 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.node.statetest import find_files, run_files
 from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.help import examples
+from noria.execution.state_tests import find_files, run_files
 from noria.primitives.errors import OperationError
 
 app = typer.Typer(help="Run the EVM without a chain.", no_args_is_help=True)

@@ -12,7 +12,6 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.mining.report import EventReporter
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import ExternalOption
 from noria.client.providers.saved_network import load_network
@@ -22,6 +21,7 @@ from noria.node.discovery.own_relay import LIMITS, own_relay
 from noria.node.errors import InvalidSetting
 from noria.node.logs import configure_logging
 from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.events import EventReporter
 from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import count_of
 

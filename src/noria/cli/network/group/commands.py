@@ -8,10 +8,8 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.mining.folder import MustStayStopped
-from noria.cli.network.group.folder import find_member, has_chain, running_pid
 from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptions, ScienceOption, WaitOption
-from noria.cli.network.group.output import say
+from noria.cli.network.output import say
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
@@ -20,6 +18,8 @@ from noria.cli.shared.output import warn
 from noria.client.providers.saved_network import forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
+from noria.operate.miner.folder import MustStayStopped
+from noria.operate.network.group.folder import find_member, has_chain, running_pid
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 
 app = typer.Typer()
@@ -55,7 +55,7 @@ def create(
     **Keep the invitation within the group.** Each machine that joins before the start gets an equal
     share of the group's money. Later, its holders can spend its allowance.
     """
-    from noria.cli.network.group.creating import create_member
+    from noria.operate.network.group.creating import create_member
 
     create_member(name, machines, options, science=science, programs=install_programs(reporter_program))
 
@@ -84,7 +84,7 @@ def join(
     """
     check_start_options(checkpoint, full)
     invited = _parse(invitation)
-    from noria.cli.network.group.joining import join_member
+    from noria.operate.network.group.joining import join_member
 
     join_member(invited, options, bond=bond, checkpoint=checkpoint or "", full=bool(full))
 
@@ -96,7 +96,7 @@ def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS) -> No
     Saves several of the group's nodes and has the invitation's issuer fill your wallet, now and when it runs
     low. `noria job run` and `Executor()` then need no address. `noria network forget` undoes this.
     """
-    from noria.cli.network.group.using import use_network
+    from noria.operate.network.group.using import use_network
 
     asyncio.run(use_network(_parse(invitation), wait_seconds))
 
@@ -146,7 +146,7 @@ def invite(
     its node runs. A bond takes about 4,100 NOR. On a machine that is no member, the command prints the
     invitation that the machine uses.
     """
-    from noria.cli.network.group import inviting
+    from noria.operate.network.group import inviting
 
     actions = [(expires, allowance, note) != (None, None, None), list_issued, revoke is not None]
     if sum(actions) > 1:
@@ -175,7 +175,7 @@ def serve(folder: DirOption = None) -> None:
     if member is None:
         raise MustStayStopped(f"{folder} holds no group: run `noria network join`")
     if running_pid(folder) is None:
-        from noria.cli.network.group.node import run_member
+        from noria.operate.network.group.node import run_member
 
         run_member(folder, member, is_quiet=True)
 

@@ -11,14 +11,7 @@ from typing import Any
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members, read_retired
-from noria.cli.mining.folder import NODE, MineFolder
-from noria.cli.mining.report import enclave_line
-from noria.cli.network.disk import disk_line, disk_use
-from noria.cli.network.group import process, service
-from noria.cli.network.group.folder import Member, command_for, has_chain, load_state, running_pid
-from noria.cli.network.group.leaving import StillVoting, confirm_loss, leave_voting_set
-from noria.cli.network.group.output import say
-from noria.cli.network.upgrade.advice import coming_forks, fork_problems
+from noria.cli.network.output import say
 from noria.cli.shared.node_access import answering_url
 from noria.cli.shared.output import warn
 from noria.client.providers.endpoint import Endpoint
@@ -27,6 +20,13 @@ from noria.client.providers.saved_network import GroupNetwork, forget_network, l
 from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.events import enclave_line
+from noria.operate.miner.folder import NODE, MineFolder
+from noria.operate.network.disk import disk_line, disk_use
+from noria.operate.network.group import process, service
+from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
+from noria.operate.network.group.leaving import StillVoting, confirm_loss, leave_voting_set
+from noria.operate.network.upgrade.advice import coming_forks, fork_problems
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.errors import BadArgument, OperationError

@@ -12,17 +12,17 @@ import typer
 from msgspec.structs import replace
 
 from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options
-from noria.cli.mining.folder import group_folder
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.native import NativeOptions
-from noria.cli.mining.options import CORES_MAX, usable_cores
 from noria.cli.mining.oracle import OracleOptions
-from noria.cli.network.group.folder import Member
 from noria.cli.shared.node_options import RelayOption, relay_settings
 from noria.cli.shared.output import warn
 from noria.enclave.machine import plan_launch
 from noria.enclave.notices import PPID_NOTICE
 from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
+from noria.operate.miner.folder import group_folder
+from noria.operate.miner.options import CORES_MAX, usable_cores
+from noria.operate.network.group.folder import Member
 from noria.primitives.errors import BadArgument
 
 WAIT_SECONDS: Final = 3_600.0

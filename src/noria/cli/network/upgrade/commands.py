@@ -11,10 +11,10 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.network.folder import AnyDirOption, find_folder
-from noria.cli.network.upgrade.local import upgrade_local
-from noria.cli.network.upgrade.single import upgrade_folder
 from noria.cli.shared.help import examples
 from noria.node.devnet.layout import has_network
+from noria.operate.network.upgrade.local import upgrade_local
+from noria.operate.network.upgrade.single import upgrade_folder
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 
@@ -54,7 +54,7 @@ def upgrade_network(
     seconds = _seconds(at, cancel)
     folder, member = find_folder(given)
     if member is not None:
-        from noria.cli.network.upgrade.group import upgrade_member
+        from noria.operate.network.upgrade.group import upgrade_member
 
         upgrade_member(folder, member, seconds, cancel=cancel, is_sure=yes)
     elif has_network(folder):

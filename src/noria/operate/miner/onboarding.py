@@ -1,0 +1,510 @@
+"""The steps of `noria mine`: sync, fund the account, register and mine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
+from noria.bindings.attestation_registry import read_unbonded_terms
+from noria.bindings.market.calls import update_call
+from noria.bindings.market.values import MinerTerms
+from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
+from noria.bindings.miner_list import read_inactive
+from noria.bindings.sending import TransactionOverdue, TransactionReverted, send_transaction
+from noria.cli.mining.jury import CourtEvents
+from noria.client.wallet import GroupDeclines, NoFaucet, faucet
+from noria.execution.contract import MinerRegistry
+from noria.execution.spec.forks import ENCLAVES
+from noria.execution.system_contracts import MINER_REGISTRY
+from noria.market.miner.capacity import default_capacity
+from noria.market.miner.payment.earnings import MarketStatus, Totals
+from noria.market.miner.service import MinerService
+from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
+from noria.node.full import FullNode
+from noria.operate.miner.ask_price import price_warning, read_market_prices
+from noria.operate.miner.events import (
+    EventReporter,
+    MinerSnapshot,
+    NativeEvents,
+    OracleEvents,
+    changes,
+    enclave_line,
+    report_reachability,
+)
+from noria.operate.miner.folder import MinerIdentity
+from noria.operate.miner.network import NetworkTarget, host_and_port
+from noria.operate.miner.options import MiningOptions
+from noria.operate.miner.registration import register_call, with_reserve
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of, per_core_hour, short_amount
+from noria.primitives.types import NOR, Address, Wei
+
+GAS_RESERVE: Final = Wei(2 * NOR)
+"""Funds for gas, requested in addition to the bond."""
+POLL_SECONDS: Final = 1.0
+PEERS_SECONDS: Final = 30.0
+"""Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
+ENCLAVE_SECONDS: Final = 3_600.0
+"""Longest wait of a miner without a bond for the start and the registration of its enclave."""
+ASSIGNMENTS_WATCHED: Final = 64
+HALTED_SLOTS: Final = 16
+
+
+class MiningRun:
+    """One run of `noria mine`.
+
+    Parameters
+    ----------
+    full
+        The miner's node, already started.
+    identity
+        The miner's keys.
+    options
+        The terms requested on the command line.
+    target
+        The network to join.
+    reporter
+        Destination of events and warnings.
+    """
+
+    def __init__(
+        self,
+        full: FullNode,
+        identity: MinerIdentity,
+        options: MiningOptions,
+        target: NetworkTarget,
+        reporter: EventReporter,
+    ) -> None:
+        self._full = full
+        self._access = full.access
+        self._account = identity.account
+        self._key = identity.key
+        self._options = options
+        self._target = target
+        self._reporter = reporter
+        self._parameters = full.spec.parameters
+        self._has_bond = True
+        self._has_new_terms = False
+        self._refused_epoch = -1
+        self._oracle = OracleEvents(reporter, self._use_faucet)
+        self._first: Totals | None = None
+        self._last: MinerSnapshot | None = None
+
+    async def run(self, summary_seconds: float) -> None:
+        """Sync and register, then report mining events until cancelled."""
+        if self._full.market is None:
+            raise OperationError(
+                f"the chain {self._target.chain.name} has no market: choose a network that accepts jobs"
+            )
+        await self.catch_up()
+        if self._options.no_bond:
+            await self._register_unbonded()
+        else:
+            await self.register()
+        await self._watch(summary_seconds)
+
+    async def catch_up(self) -> None:
+        """Wait for genesis, for peers, and for the node to sync."""
+        full = self._full
+        reporter = self._reporter
+        begins = full.spec.timestamp
+        alone_seconds = 0.0
+        while True:
+            at = full.chain.status
+            if begins > (now := time.time()):
+                reporter.wait(
+                    "genesis", f"the chain starts in {begins - now:.0f} s", seconds=round(begins - now)
+                )
+            elif not full.sync.peers and (self._target.bootstrap or full.config.mdns):
+                await self._report_no_peers(alone_seconds)
+                alone_seconds += POLL_SECONDS
+            elif missing := full.sync.missing_history:
+                reporter.wait("history", missing, reason=missing)
+            elif full.sync.is_far_behind:
+                goal = full.sync.goal
+                reporter.wait("sync", f"syncing: height {at.head_height} of {goal}",
+                          height=at.head_height, goal=goal)  # fmt: skip
+            else:
+                peers = len(full.sync.peers)
+                reporter.report(
+                    "synced",
+                    f"synced to height {at.head_height} with {count_of(peers, 'peer')}",
+                    height=at.head_height,
+                    peers=peers,
+                )
+                return
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _report_no_peers(self, waited_seconds: float) -> None:
+        asked = list(self._target.bootstrap)
+        where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
+        registered = await self._access.contact(self._account.address) is not None
+        if not registered and waited_seconds >= PEERS_SECONDS:
+            raise OperationError(
+                f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
+                "runs there, listens beyond 127.0.0.1 and has its port open"
+            )
+        text = f"waiting for peers: no answer from {where}"
+        self._reporter.wait("peers", text, peers=asked, registered=registered)
+
+    # ------------------------------------------------------------ work
+
+    async def _watch(self, summary_seconds: float) -> None:
+        """Report events as they occur, and a summary every `summary_seconds`."""
+        loop = asyncio.get_running_loop()
+        before = await self._snapshot()
+        self._first = before.totals
+        last_summary = loop.time()
+        problem = route = ""
+        court = CourtEvents(self._reporter)
+        jury = self._full.jury
+        pause = self._market.pause
+        native = NativeEvents(self._reporter)
+        if self._full.native_problem:
+            self._reporter.warn(self._full.native_problem)
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            if self._full.market is None:
+                raise await self._full.fatal_problem()
+            self._last = after = await self._snapshot()
+            for event, text, values in changes(before, after, has_bond=self._has_bond):
+                self._reporter.report(event, text, **values)
+            before = after
+            court.report(jury.status() if jury else None, pause.notice if pause else None)
+            await self._change_terms()
+            route = report_reachability(self._reporter, self._full.discovery.status(), route)
+            self._report_enclave()
+            await self._oracle.report(self._full.oracle)
+            status = self._market.status()
+            native.report(status.assignments)
+            if status.problem and status.problem != problem:
+                self._reporter.warn(status.problem)
+            problem = status.problem
+            if loop.time() - last_summary >= summary_seconds:
+                last_summary = loop.time()
+                await self._summarise(status, after)
+
+    def _report_enclave(self) -> None:
+        if self._full.enclave is not None:
+            status = self._full.enclave.status()
+            until = status.pop("registeredUntil")
+            self._reporter.wait("enclave", enclave_line(status, until), **status, registered_until=until)
+
+    async def _summarise(self, status: MarketStatus, now: MinerSnapshot) -> None:
+        at = self._full.chain.status
+        totals = now.totals
+        balance = await self._access.balance(self._account.address)
+        peers = len(self._full.sync.peers)
+        native = None if self._market.native is None else self._market.native.status()
+        calls = (
+            ""
+            if native is None
+            else f"; native calls reserve {native['reservedCores']} of {status.workers} cores"
+        )
+        self._reporter.report(
+            "summary",
+            f"{count_of(len(status.assignments), 'job')} now, {count_of(status.running, 'unit')} running and "
+            f"{status.queued:,} queued{calls}; {short_amount(totals.earned)} earned, "
+            f"{short_amount(totals.paid)} paid, {short_amount(totals.gas)} gas; "
+            f"{count_of(now.blocks, 'block')}, {count_of(now.votes, 'vote')}; "
+            f"balance {short_amount(balance)}; height {at.head_height}, {count_of(peers, 'peer')}",
+            jobs=len(status.assignments),
+            running=status.running,
+            queued=status.queued,
+            native=native,
+            fuel=totals.fuel,
+            earned_wei=str(totals.earned),
+            paid_wei=str(totals.paid),
+            gas_wei=str(totals.gas),
+            blocks=now.blocks,
+            votes=now.votes,
+            balance_wei=str(balance),
+            height=at.head_height,
+            finalised_epoch=at.finalised.epoch,
+            peers=peers,
+        )
+        if not status.assignments and status.ask_price is not None:
+            await self._compare_price(status.ask_price)
+
+    async def _snapshot(self) -> MinerSnapshot:
+        earnings = await self._market.earnings(ASSIGNMENTS_WATCHED)
+        miner = self._full.miner
+        status = None if miner is None else miner.status
+        return MinerSnapshot(
+            {(assignment.job, assignment.k): assignment for assignment in earnings.assignments},
+            earnings.totals,
+            0 if status is None else status.blocks,
+            0 if status is None else status.votes,
+        )
+
+    @property
+    def _market(self) -> MinerService:
+        market = self._full.market
+        assert market is not None, "a node with a miner account runs the market service"
+        return market
+
+    def final_summary(self) -> tuple[str, dict[str, str | int]]:
+        """Return this run's totals as text and as JSON values."""
+        first = self._first
+        last = self._last
+        if first is None or last is None:
+            return "stopped", {}
+        paid = last.totals.paid - first.paid
+        blocks = last.blocks
+        fuel = last.totals.fuel - first.fuel
+        text = f"stopped: {fuel:,} fuel used, {short_amount(paid)} paid, {count_of(blocks, 'block')} produced"
+        return text, {"fuel": fuel, "paid_wei": str(paid), "blocks": blocks}
+
+    # ------------------------------------------------------------ registration
+
+    async def register(self) -> None:
+        """Register the miner, or update its terms if it is already registered."""
+        address = self._account.address
+        terms = await read_miner_terms(self._access, address)
+        if terms is None:
+            try:
+                await self._register_new()
+            except ChainAccessError:
+                # The transaction of an interrupted run may have registered the miner meanwhile.
+                if await read_miner_terms(self._access, address) is None:
+                    raise
+        else:
+            await self._resume(terms)
+        terms = await read_terms(self._access, address)
+        self._reporter.report(
+            "registered",
+            f"registered with a bond of {exact_amount(terms.bond)}; asking {terms.ask_price:,} wei "
+            f"per fuel, {per_core_hour(terms.ask_price)}",
+            bond_wei=str(terms.bond),
+            ask_price_wei=str(terms.ask_price),
+            capacity=terms.capacity,
+        )
+        await self._compare_price(terms.ask_price)
+        if self._full.jury is not None:
+            await report_shares(self._reporter, self._access, terms)
+
+    async def _register_unbonded(self) -> None:
+        """Get funds for gas, and wait until the node has registered its enclave."""
+        address = self._account.address
+        enclave = self._full.enclave
+        assert enclave is not None
+        if await read_miner_terms(self._access, address) is not None:
+            self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
+            await self.register()
+            return
+        self._has_bond = False
+        if not self._full.spec.is_active(ENCLAVES, int(time.time())):
+            raise BadArgument(
+                f"--no-bond needs the fork `enclaves`, which {self._target.chain.name} has not activated:"
+                " mine with a bond"
+            )
+        await self._full.check_reachable()
+        await self._fund(0)
+        end = time.monotonic() + ENCLAVE_SECONDS
+        while (entry := enclave.registration.entry) is None:
+            if time.monotonic() > end:
+                reason = enclave.problem or "the chain makes no blocks"
+                raise OperationError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
+            await asyncio.sleep(POLL_SECONDS)
+            self._report_enclave()
+        price = entry.ask_price
+        text = f"registered without a bond; asking {price:,} wei per fuel, {per_core_hour(price)}"
+        self._reporter.report("registered", text, bond_wei="0", ask_price_wei=str(price), capacity=0)
+        if await read_unbonded_terms(self._access, address) is None:
+            self._reporter.warn(f"nobody can hire this miner now: {enclave.problem or 'it is in jail'}")
+        await self._compare_price(price)
+
+    async def _compare_price(self, ask_price: int) -> None:
+        """Warn if the ask price is too high to get work."""
+        try:
+            prices = await read_market_prices(self._access, self._account.address)
+        except ChainAccessError:
+            return  # the comparison is only advisory
+        if text := price_warning(ask_price, prices):
+            self._reporter.report(
+                "price",
+                f"{text}; run `noria mine` again with a lower --ask-price",
+                ask_price_wei=str(ask_price),
+                most_wei=str(prices.max_price),
+                others_wei=None if prices.others is None else str(prices.others),
+            )
+
+    async def _register_new(self) -> None:
+        parameters = self._parameters
+        options = self._options
+        minimum = parameters.bond_min_wei
+        default = minimum if self._full.jury is None else with_reserve(minimum)
+        bond = default if options.bond is None else options.bond
+        if bond < minimum:
+            raise BadArgument(
+                f"--bond {exact_amount(bond)} is below the chain's minimum of {exact_amount(minimum)}"
+            )
+        capacity = await self._capacity(bond)
+        ask = options.ask if options.ask is not None else await read_floor_price(self._access)
+        # An unreachable miner would be drawn for jobs that it cannot receive.
+        await self._full.check_reachable()
+        await self._fund(bond)
+        call = register_call(
+            self._access.genesis_root,
+            self._account.address,
+            self._key,
+            self._full.transport.peer_id,
+            capacity,
+            ask,
+        )
+        self._announce("register")
+        await send_change(
+            self._access,
+            self._account,
+            call,
+            value=bond,
+            epoch_seconds=parameters.slot_seconds * parameters.epoch_slots,
+            say=lambda line: self._reporter.report("postponed", line, epoch=self._full.chain.status.epoch),
+        )
+
+    async def _resume(self, terms: MinerTerms) -> None:
+        """Resume a registered miner, and update its terms if necessary. The node itself reactivates it."""
+        if terms.bond < self._parameters.bond_min_wei:
+            self._reporter.warn(
+                f"the bond of {exact_amount(terms.bond)} is below the minimum of "
+                f"{exact_amount(self._parameters.bond_min_wei)}: this miner gets no jobs and may produce no "
+                "blocks" + ("; `noria miner resume` refills it" if terms.bond else "")
+            )
+        options = self._options
+        peer = self._full.transport.peer_id
+        capacity = terms.capacity if options.capacity is None else await self._capacity(terms.bond)
+        ask = terms.ask_price if options.ask is None else options.ask
+        self._has_new_terms = (capacity, ask, peer) != (terms.capacity, terms.ask_price, terms.peer)
+        is_inactive = terms.index is not None and await read_inactive(self._access, terms.index)
+        if self._makes_blocks and (self._has_new_terms or is_inactive):
+            await self._fund(0)
+            await self._change_terms()
+
+    @property
+    def _makes_blocks(self) -> bool:
+        """Whether a transaction can expect a block. A halted chain needs this node to keep running."""
+        status = self._full.chain.status
+        return status.slot - status.head_slot <= HALTED_SLOTS
+
+    async def _change_terms(self) -> None:
+        """Send any pending update of the terms. The registry accepts one per epoch, and none at its end."""
+        epoch = self._full.chain.status.head_slot // self._parameters.epoch_slots
+        if not self._has_new_terms or epoch <= self._refused_epoch or not self._makes_blocks:
+            return
+        options = self._options
+        duty = self._full.registry_duty
+        assert duty is not None, "a mining node keeps its registration"
+        terms = await read_terms(self._access, self._account.address)
+        call = update_call(
+            self._full.transport.peer_id,
+            await duty.capacity(terms) if options.capacity is None else options.capacity,
+            terms.ask_price if options.ask is None else options.ask,
+        )
+        self._announce("change its terms")
+        try:
+            await send_transaction(self._access, self._account, MINER_REGISTRY, call)
+        except (TransactionReverted, TransactionOverdue):
+            return  # It came too late, or after the node's own update. The next attempt shows which.
+        except CallReverted as error:
+            if error.reason not in (LAST_QUARTER, ONCE_AN_EPOCH):
+                raise
+            self._refused_epoch = epoch
+            why = WHY_CLOSED if error.reason == LAST_QUARTER else "terms can change only once per epoch"
+            self._reporter.report(
+                "postponed", f"{why}: the update is postponed to the next epoch", epoch=epoch
+            )
+            return
+        self._has_new_terms = False
+        terms = await read_terms(self._access, self._account.address)
+        self._reporter.report(
+            "terms",
+            f"now asking {terms.ask_price:,} wei per fuel, {per_core_hour(terms.ask_price)}",
+            ask_price_wei=str(terms.ask_price),
+            capacity=terms.capacity,
+        )
+        await self._compare_price(terms.ask_price)
+
+    async def _capacity(self, bond: int) -> int:
+        """Return the capacity to register, in fuel per epoch."""
+        parameters = self._parameters
+        covered = bond // parameters.bond_per_capacity_wei
+        if self._options.capacity is None:
+            seconds = parameters.slot_seconds * parameters.epoch_slots
+            return default_capacity(
+                self._options.cores, seconds, covered, has_wages=await has_wages(self._access)
+            )
+        if self._options.capacity > covered:
+            needed = exact_amount(self._options.capacity * parameters.bond_per_capacity_wei)
+            raise BadArgument(
+                f"--capacity {self._options.capacity} needs a bond of {needed}: raise --bond, or offer"
+                f" at most {covered}"
+            )
+        return self._options.capacity
+
+    async def _fund(self, bond: int) -> None:
+        """Use the faucet, or wait for a transfer, until the account can pay the bond and gas."""
+        address = self._account.address
+        # A registered miner needs a top-up only once its gas reserve is nearly spent.
+        needed = bond + (GAS_RESERVE if bond else GAS_RESERVE // 20)
+        balance = await self._access.balance(address)
+        if balance >= needed:
+            return
+        missing = Wei(bond + GAS_RESERVE - balance)
+        if await self._use_faucet(missing):
+            return
+        shown = checksum_address(address)
+        and_bond = f" and a bond of {exact_amount(bond)}" if bond else ""
+        self._reporter.report(
+            "unfunded",
+            f"waiting for funds: send {exact_amount(missing)} to {shown} on chain {self._access.chain_id} "
+            f"({self._target.chain.name}) to cover gas{and_bond}",
+            address=shown,
+            missing_wei=str(missing),
+        )
+        while await self._access.balance(address) < needed:
+            await asyncio.sleep(POLL_SECONDS)
+        self._reporter.report("funded", "funds received")
+
+    async def _use_faucet(self, wei: Wei) -> bool:
+        """Get money from the faucet. Return whether it has paid."""
+        address = self._account.address
+        fund = self._target.fund
+        sponsors = self._target.sponsors
+        try:
+            await faucet(
+                self._access, address, wei, fund_key=fund.secret if fund else None, sponsors=sponsors
+            )
+        except GroupDeclines as error:
+            # A machine that joins a group runs in the background, where nobody would see it wait.
+            if (fund or sponsors) and await self._access.contact(address) is None:
+                raise OperationError(str(error)) from None
+            self._reporter.warn(str(error))
+            return False
+        except NoFaucet:
+            return False
+        self._reporter.report("faucet", f"received {exact_amount(wei)} from the faucet", wei=str(wei))
+        return True
+
+    def _announce(self, what: str) -> None:
+        self._reporter.report("sending", f"the miner is sending a transaction to {what}", what=what)
+
+
+async def read_terms(access: ChainAccess, address: Address) -> MinerTerms:
+    """Read the terms of a miner that must be registered."""
+    terms = await read_miner_terms(access, address)
+    if terms is None:
+        raise OperationError(f"{checksum_address(address)} is no longer registered: run `noria mine` again")
+    return terms
+
+
+async def report_shares(events: EventReporter, access: ChainAccess, terms: MinerTerms) -> None:
+    """Print the miner's share of the seats beside its share of the bonds, which could cover more."""
+    capacity = int.from_bytes(await access.call(MINER_REGISTRY, MinerRegistry.encode("total_capacity")))
+    seats = 100 * terms.capacity / max(1, capacity)
+    bonds = 100 * terms.bond / max(1, await access.balance(MINER_REGISTRY))
+    text = f"jury: this miner's capacity draws {seats:.3g} % of the seats; it has {bonds:.3g} % of all bonds"
+    events.report("seats", text, seats_percent=seats, bond_percent=bonds)

@@ -1,0 +1,1 @@
+"""Networks on one machine, and groups of several machines."""

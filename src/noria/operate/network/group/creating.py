@@ -1,0 +1,217 @@
+"""The steps of `noria network create`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import secrets
+import select
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from noria.cli.network.group.options import MemberOptions
+from noria.cli.network.output import Progress, say
+from noria.node.group.invitation import KEY_BYTES, GroupKeys, new_code
+from noria.node.group.inviter import POLL_SECONDS
+from noria.node.group.issued import Issued, IssuedInvitations, id_of
+from noria.node.group.lobby import Lobby
+from noria.node.group.messages import FOUNDERS_MAX, NAME
+from noria.node.programs.science import install_science
+from noria.operate.miner.folder import MineFolder
+from noria.operate.miner.log import last_lines
+from noria.operate.network.group import process
+from noria.operate.network.group.candidate import Candidate
+from noria.operate.network.group.folder import (
+    OUTPUT,
+    Member,
+    command_for,
+    find_member,
+    has_chain,
+    require_unused,
+)
+from noria.operate.network.group.inviting import describe
+from noria.operate.network.group.service import NORIA
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.types import Hash32
+from noria.work.runtimes import RuntimeProblem, installed
+
+
+def create_member(
+    name: str,
+    machines: int | None,
+    options: MemberOptions,
+    *,
+    science: bool,
+    programs: tuple[Hash32, ...] | None,
+) -> None:
+    """Create the group unless it exists, apply the options, and start this machine's node."""
+    if not re.fullmatch(NAME, name):
+        raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
+    if machines is not None and machines > FOUNDERS_MAX:
+        raise BadArgument(f"--machines {machines} is above {FOUNDERS_MAX}: the others can join later")
+    folder, saved = find_member(options.folder)
+    if saved is None or not saved.is_creator or saved.name != name:
+        require_unused(folder, saved)
+        saved = Member(name, "", is_creator=True)
+    if science and not saved.science and has_chain(folder):
+        raise BadArgument(f"{name} was created without --science: create a new group with another --dir")
+    member = options.apply(saved, science=science or None)
+    if has_chain(folder):
+        if member != saved:
+            member = _reconfigure(folder, member)
+        process.change_reporter_programs(folder, programs)
+        if first_invitation(folder, member) is None:
+            say(f"{name} exists already. To invite other machines, run {command_for('invite', folder)}.")
+        else:
+            line = member.invitation().line
+            say(f"{name} exists already. Other machines can run: {member.join_command(line)}")
+    elif machines is None and not sys.stdin.isatty():
+        raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
+    else:
+        if member.science:
+            say("Preparing python-science. The first time, this takes several minutes.")
+            install_science()
+        with MineFolder(folder) as home:
+            member = asyncio.run(create_group(home, member, machines, options.wait_seconds, programs or ()))
+    process.start(folder, member, foreground=options.foreground)
+
+
+def _reconfigure(folder: Path, member: Member) -> Member:
+    """Stop the node and store new settings, if their ports are free."""
+
+    async def save(home: MineFolder) -> Member:
+        async with Candidate(home, member) as own:
+            own.save(member.name)
+        return own.member
+
+    process.stop_for_restart(folder)
+    with MineFolder(folder) as home:
+        return asyncio.run(save(home))
+
+
+async def create_group(
+    home: MineFolder,
+    member: Member,
+    machines: int | None,
+    wait_seconds: float,
+    programs: tuple[Hash32, ...] = (),
+) -> Member:
+    """Run the lobby until it has `machines` founders or the user presses Enter, and store the genesis."""
+    with _installing_runtime(home.path / OUTPUT) as has_runtime:
+        async with Candidate(home, member) as own:
+            issued = IssuedInvitations(home.path)
+            if (first := first_invitation(home.path, member)) is None:
+                code = new_code()
+                first = issued.add(
+                    GroupKeys(code).key, allowance=member.allowance, note="printed by `create`"
+                )
+                group_key = member.group_key or secrets.token_bytes(KEY_BYTES)
+                own.member = replace(own.member, code=code, group_key=group_key)
+            own.save(member.name)
+            invitation = own.member.invitation()
+            keys = own.member.group_keys()
+            science = member.science
+            lobby = Lobby(
+                member.name,
+                keys,
+                own.seat,
+                say,
+                issued,
+                science=science,
+                native=member.is_native,
+                reporter_programs=programs,
+            )
+            async with await lobby.open(own.rpc_listener):
+                say(f"This machine is {invitation.host}. On each other machine of the group, run:")
+                print(f"\n    {member.join_command(invitation.line)}\n", flush=True)
+                say(f"{describe(first)} Machines that join before the start share the group's money.")
+                if machines is None:
+                    say("Press Enter to start with the machines that have joined; others can join later.")
+                await own.run_first_work()
+                await _gather(lobby, own, machines, has_runtime, wait_seconds)
+    return own.member
+
+
+def first_invitation(folder: Path, member: Member) -> Issued | None:
+    """Return the invitation that `create` has printed, unless it has expired or was revoked."""
+    found = IssuedInvitations(folder).get(id_of(GroupKeys(member.code).key))
+    return None if found is None or found.has_expired else found
+
+
+async def _gather(
+    lobby: Lobby, own: Candidate, machines: int | None, has_runtime: Callable[[], bool], wait_seconds: float
+) -> None:
+    end = time.monotonic() + wait_seconds
+    progress = Progress()
+    host = own.seat.machine.name
+    while True:
+        if machines is None and select.select([sys.stdin], [], [], 0)[0]:
+            if not sys.stdin.readline():
+                raise OperationError("the input ended before Enter: run this again, or pass --machines N")
+            machines = 1
+        is_installed = has_runtime()
+        if machines is None:
+            lobby.reason = f"waiting until the user of {host} presses Enter"
+        elif lobby.machines < machines:
+            lobby.reason = f"waiting for machines: {lobby.machines} of {machines} have joined"
+        elif not is_installed:
+            lobby.reason = f"waiting until {host} has installed the Python runtime (first use only)"
+        elif await lobby.found(own.sign, own.keep):
+            return
+        if machines is not None:
+            progress(lobby.reason)
+        if time.monotonic() > end:
+            raise OperationError(
+                f"still {lobby.reason} after {wait_seconds:g} s: check that the others can reach ports "
+                f"{own.member.rpc_port} and {own.member.port} of this machine, then run this command again"
+            )
+        await asyncio.sleep(POLL_SECONDS)
+
+
+@contextmanager
+def _installing_runtime(log: Path) -> Iterator[Callable[[], bool]]:
+    """Install the Python runtime in a process that Ctrl-C can end; yield a test for its presence.
+
+    The other machines need only the module, so the test does not wait for its compilation.
+    """
+    if _is_installed():
+        yield lambda: True
+        return
+    with log.open("wb") as output:
+        command = [*NORIA, "runtime", "install"]
+        child = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+        )
+
+    def has_runtime() -> bool:
+        status = child.poll()
+        if status:
+            reason = "".join(last_lines(log, 1)).removeprefix("error: ")
+            raise OperationError(f"`noria runtime install` failed on this machine: {reason}")
+        return status == 0 or _is_installed()
+
+    try:
+        # After a success, the process finishes compiling into the cache that the node shares.
+        yield has_runtime
+    except BaseException:
+        if child.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+            child.wait()
+        raise
+
+
+def _is_installed() -> bool:
+    try:
+        installed()
+    except RuntimeProblem:
+        return False
+    return True

@@ -1,0 +1,224 @@
+"""A member's folder: a miner's folder with the group's settings and the state of its node's process."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from noria.execution.spec.chain_spec import ChainSpec
+from noria.market.sponsorship import Sponsor
+from noria.node.devnet.processes import read_pid_file
+from noria.node.group.invitation import (
+    KEY_BYTES,
+    PEER_PORT,
+    RPC_PORT,
+    GroupKeys,
+    Invitation,
+    parse_invitation,
+)
+from noria.node.group.issued import ALLOWANCE, NATIVE_ALLOWANCE
+from noria.node.group.ports import EVERYWHERE, own_address
+from noria.node.storage.data_dir import SPEC_FILE
+from noria.operate.miner.folder import (
+    GROUP_SETTINGS,
+    NODE,
+    PID,
+    SETTINGS_BYTES_MAX,
+    group_folder,
+    write_private,
+)
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.keys import PrivateKey
+from noria.primitives.text import as_utf8
+from noria.primitives.types import Wei
+
+STATE: Final = "state.json"
+OUTPUT: Final = "crash.log"
+"""Standard error of the latest background process."""
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A member's settings.
+
+    Attributes
+    ----------
+    name, code
+        The group's name, and the code of the invitation with which this machine created or joined it.
+    is_creator
+        Whether this machine ran the lobby.
+    host, port, rpc_port
+        The listening address, and the ports for peers and for RPC.
+    address
+        The address in this machine's invitations; empty for its current one.
+    cores
+        Units to run in parallel; 0 for all cores but one.
+    service
+        Whether to register the node with systemd.
+    enclave, pccs, register_enclave
+        See `noria.node.config.NodeConfig`. An empty `pccs` means Intel's service.
+    bond
+        Whether the miner registers with a bond.
+    oracle
+        The result of `noria.cli.mining.oracle.OracleOptions.settings`.
+    checkpoint, full
+        Where the node starts, as the last `join` command has chosen. An empty `checkpoint` means any.
+    science
+        Whether this machine creates the group with ``python-science``.
+    relay
+        The values of ``--relay``.
+    group_key
+        The key that all members share. None if it derives from `code`, as in release 0.2.
+    invited_by
+        This machine's latest invitation, with its issuer's IP address; empty if it has no issuer.
+    native
+        The result of `noria.cli.mining.native.NativeOptions.settings`. Only it holds the owner's consent.
+    has_native_peers
+        Whether the machine that invited this one called the group native.
+    hosting
+        Whether this machine's owner lets it host web applications.
+    """
+
+    name: str
+    code: str
+    is_creator: bool = False
+    host: str = EVERYWHERE
+    port: int = PEER_PORT
+    rpc_port: int = RPC_PORT
+    address: str = ""
+    cores: int = 0
+    service: bool = True
+    enclave: bool = False
+    pccs: str = ""
+    register_enclave: bool = True
+    bond: bool = True
+    oracle: dict[str, Any] = {}
+    science: bool = False
+    checkpoint: str = ""
+    full: bool = False
+    relay: tuple[str, ...] = ()
+    group_key: Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)] | None = None
+    invited_by: str = ""
+    native: dict[str, Any] = {}
+    has_native_peers: bool = False
+    hosting: bool = False
+
+    def __repr__(self) -> str:
+        return f"Member({self.name!r})"
+
+    @property
+    def url(self) -> str:
+        """The node's RPC URL for programs on this machine."""
+        return f"http://{'127.0.0.1' if self.host == EVERYWHERE else self.host}:{self.rpc_port}"
+
+    @property
+    def runs_native(self) -> bool:
+        """Whether this machine's owner lets members run native code."""
+        return bool(self.native.get("native"))
+
+    @property
+    def is_native(self) -> bool:
+        """Whether the group uses the native tier, as far as this machine knows."""
+        return self.runs_native or self.has_native_peers
+
+    @property
+    def allowance(self) -> Wei:
+        """The default allowance of this member's invitations."""
+        return NATIVE_ALLOWANCE if self.is_native else ALLOWANCE
+
+    def join_command(self, line: str) -> str:
+        """Return the command with which another machine joins the group."""
+        return f"noria network join {line}{' --native' * self.is_native}"
+
+    def group_keys(self) -> GroupKeys:
+        """Return the keys with which members greet each other."""
+        return GroupKeys(self.group_key or self.code)
+
+    def old_fund(self, spec: ChainSpec) -> PrivateKey | None:
+        """Return the fund of a group from release 0.2, if this machine has its key."""
+        fund = self.group_keys().fund
+        return fund if fund.address in spec.alloc else None
+
+    def sponsor(self) -> Sponsor | None:
+        """Return the issuer of this machine's invitation, if it has one."""
+        return parse_invitation(self.invited_by).sponsor() if self.invited_by else None
+
+    def invitation(self, code: str = "") -> Invitation:
+        """Return a code, by default the saved one, with this machine's address, or raise `GroupError`."""
+        host = self.address or (own_address() if self.host == EVERYWHERE else self.host)
+        return Invitation(host, self.rpc_port, code or self.code)
+
+
+class NodeState(msgspec.Struct, frozen=True):
+    """A node's latest start-up event, or the error that stopped it (event ``error``)."""
+
+    event: str = ""
+    text: str = "starting the node"
+    is_funded: bool = False
+    """Whether the group paid the bond in this run."""
+
+
+def load_member(folder: Path) -> Member | None:
+    """Return the settings in a folder, or None if it belongs to no group."""
+    try:
+        with (folder / GROUP_SETTINGS).open("rb") as file:
+            return msgspec.json.decode(as_utf8(file.read(SETTINGS_BYTES_MAX)), type=Member)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise OperationError(
+            f"{folder / GROUP_SETTINGS} cannot be read ({error}): restore it, or delete only this file and "
+            "repeat `noria network join`; the other files hold the keys"
+        ) from None
+
+
+def find_member(folder: Path | None) -> tuple[Path, Member | None]:
+    """Return the absolute folder for ``--dir``, and its settings if it belongs to a group."""
+    folder = (folder or group_folder()).absolute()
+    return folder, load_member(folder)
+
+
+def save_member(folder: Path, member: Member) -> None:
+    """Store a member's settings."""
+    write_private(folder / GROUP_SETTINGS, msgspec.json.format(msgspec.json.encode(member)))
+
+
+def has_chain(folder: Path) -> bool:
+    """Return whether the folder has its specification. Creating and joining store it last."""
+    return (folder / NODE / SPEC_FILE).exists()
+
+
+def load_state(folder: Path) -> NodeState:
+    """Return the state that the folder's node reported last."""
+    try:
+        return msgspec.json.decode((folder / STATE).read_bytes(), type=NodeState)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return NodeState()
+
+
+def running_pid(folder: Path) -> int | None:
+    """Return the process id of the folder's node, or None if it is not running."""
+    pid = read_pid_file(folder / PID)
+    try:
+        # The pid file in a copied folder names the original's process.
+        return pid if pid is not None and folder.samefile(f"/proc/{pid}/cwd") else None
+    except OSError:
+        return None
+
+
+def command_for(verb: str, folder: Path) -> str:
+    """Return a `noria network` command for a folder, quoted for a message."""
+    return f"`noria network {verb}{'' if folder == group_folder() else f' --dir {folder}'}`"
+
+
+def require_unused(folder: Path, saved: Member | None) -> None:
+    """Raise `BadArgument` if the folder for a new group holds a chain already."""
+    if not has_chain(folder):
+        return
+    if saved is None:
+        raise BadArgument(f"{folder} holds another chain: choose another folder with --dir")
+    raise BadArgument(
+        f"this machine already belongs to the group {saved.name}, and this is another one: pass a new "
+        f"--dir and other ports, or delete its keys with `noria network down --remove --dir {folder}`"
+    )

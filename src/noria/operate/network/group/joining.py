@@ -1,0 +1,116 @@
+"""The steps of `noria network join`."""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import replace
+
+from noria.cli.network.group.options import MemberOptions
+from noria.cli.network.output import Progress, say
+from noria.cli.shared.output import warn
+from noria.node.group.errors import GroupError, NoAnswer
+from noria.node.group.invitation import GroupKeys, Invitation
+from noria.node.group.inviter import Inviter
+from noria.node.programs.science import require_science_memory
+from noria.operate.miner.folder import MineFolder
+from noria.operate.network.group import process
+from noria.operate.network.group.candidate import Candidate
+from noria.operate.network.group.folder import Member, find_member, has_chain, require_unused
+from noria.operate.network.group.using import replace_invitation
+
+
+def join_member(invited: Invitation, options: MemberOptions, **settings: object) -> None:
+    """Join the group or resume, and start this machine's node. `settings` are further fields of `Member`."""
+    folder, saved = find_member(options.folder)
+    member = saved
+    if saved is not None and invited.code not in (saved.code, saved.invited_by.partition("/")[2]):
+        member = asyncio.run(with_invitation(saved, invited)) if has_chain(folder) else None
+        if member is None:
+            require_unused(folder, saved)
+        elif member != saved:
+            replace_invitation(member)
+    member = options.apply(member or Member("", invited.code), **settings)
+    if member != saved or not process.has_peers(folder, member):
+        process.stop_for_restart(folder)
+        with MineFolder(folder) as home:
+            member = asyncio.run(join_group(home, member, invited, options.wait_seconds))
+    process.start(folder, member, foreground=options.foreground)
+
+
+async def with_invitation(member: Member, invitation: Invitation) -> Member | None:
+    """Return a member's settings with a new invitation, or None if that belongs to another group."""
+    async with Inviter(invitation, GroupKeys(invitation.code), member.host) as inviter:
+        if inviter.group_keys().key != member.group_keys().key:
+            return None
+    return replace(member, invited_by=inviter.issuer_line() or member.invited_by)
+
+
+async def join_group(home: MineFolder, member: Member, invitation: Invitation, wait_seconds: float) -> Member:
+    """Store the group's specification and peers, as a founder if its lobby is still open."""
+    async with Candidate(home, member) as own:
+        # Refuse connections at once, in case the invitation names this machine.
+        own.rpc_listener.close()
+        # A member repeats the command to change options, also after its invitation has expired.
+        is_member = bool(member.name) and has_chain(home.path)
+        keys = member.group_keys() if is_member else GroupKeys(invitation.code)
+        inviter = Inviter(invitation, keys, member.host)
+        try:
+            async with inviter:
+                await _check(inviter, own)
+        except NoAnswer as error:
+            if not is_member:
+                raise
+            warn(f"{error}; this machine now tries the members that it knows")
+            own.save(member.name)
+            return own.member
+        if inviter.welcome.native and not own.member.is_native:
+            say("The group runs native code. This machine runs none, unless you repeat this with --native.")
+        own.member = replace(own.member, has_native_peers=inviter.welcome.native)
+        if line := inviter.issuer_line():
+            own.member = replace(own.member, group_key=inviter.group_keys().key, invited_by=line)
+        if inviter.welcome.running is not None:
+            own.keep(*inviter.running_chain())
+        elif has_chain(home.path):
+            raise GroupError(
+                f"{inviter} is founding a new chain, but {home.path} holds one: pass a new --dir"
+            )
+        else:
+            await _found(inviter, own, wait_seconds)
+    return own.member
+
+
+async def _check(inviter: Inviter, own: Candidate) -> None:
+    running = inviter.welcome.running
+    machine = inviter.welcome.machine
+    if problem := inviter.version_problem():
+        # Founders must compute the same genesis. Later, the members can upgrade one by one.
+        if running is None:
+            raise GroupError(problem)
+        warn(problem)
+    if problem := inviter.clock_problem():
+        raise GroupError(problem)
+    if own.seat.machine.peer_id == machine.peer_id:
+        raise GroupError(
+            f"{inviter} already uses the same key: each machine needs its own folder, so pass a new --dir"
+        )
+    if inviter.welcome.science:
+        require_science_memory()  # A founder that never starts would hold up finality.
+    await inviter.check_peer_port()
+
+
+async def _found(inviter: Inviter, own: Candidate, wait_seconds: float) -> None:
+    progress = Progress()
+    own.save(inviter.welcome.group)
+    progress("running this machine's first work")
+    await own.run_first_work()
+    try:
+        async with asyncio.timeout(wait_seconds), inviter:
+            if inviter.welcome.running is None:
+                own.keep(*await inviter.found(own.seat, own.sign, progress))
+            else:
+                own.keep(*inviter.running_chain())
+    except TimeoutError:
+        raise GroupError(
+            f"{inviter} has not started the network within {wait_seconds:g} s: run this command again"
+        ) from None

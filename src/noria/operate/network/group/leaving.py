@@ -1,0 +1,169 @@
+"""The steps before a member's keys are deleted: asking about their money, and ending their votes."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+import typer
+
+from noria.bindings.access import ChainAccessError
+from noria.childchain.hub.views import read_child, read_count, read_owed
+from noria.cli.network.output import Progress
+from noria.client.providers.endpoint import Endpoint
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.wallet import wallet_folder
+from noria.client.wallet_jobs import find_jobs
+from noria.execution.accounts import AccountError, Keystore
+from noria.execution.system_contracts import CHAIN_HUB
+from noria.operate.miner.folder import ACCOUNT, read_account
+from noria.operate.miner.leaving import leave_registry, send_command
+from noria.operate.miner.registration import read_bond
+from noria.operate.network.group.folder import Member, has_chain, running_pid
+from noria.oracle.hub import views as oracle
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import short_amount
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.hexes import parse_data
+from noria.primitives.keys import PrivateKey
+from noria.primitives.text import one_line
+from noria.primitives.times import format_duration
+from noria.primitives.types import NOR, Address
+
+DUST_WEI: Final = NOR // 100
+"""A smaller balance is not worth a question: a transfer of everything must leave something for its gas."""
+READ_SECONDS: Final = 60.0
+STILL_EPOCHS: Final = 2
+"""Age of the head from which no transaction can be expected to enter a block."""
+LEAVING_EPOCHS: Final = 10
+"""Twice the time in which an unbonded miner leaves the voting set."""
+POLL_SECONDS: Final = 1.0
+
+
+class StillVoting(OperationError):
+    """A miner could not leave the voting set. The message gives the reason."""
+
+
+def confirm_loss(folder: Path, member: Member) -> None:
+    """Raise `OperationError` unless the folder's keys control no money or the user gives it up."""
+    if not has_chain(folder) or not (stake := _at_stake(folder, member)):
+        return
+    remedy = f"`noria miner exit --dir {folder}` and follow its steps"
+    if only_balance := re.fullmatch(r"the balance of (0x\w+) of [^,]+", stake):
+        remedy = send_command(folder, only_balance[1])
+    text = f"deleting the keys in {folder} loses {stake}. To keep the money, run {remedy} first"
+    if not sys.stdin.isatty():
+        raise BadArgument(f"{text}; to give it up, add --yes")
+    if not typer.confirm(one_line(f"warning: {text}. Delete the keys anyway?"), err=True):
+        raise OperationError("nothing was stopped or deleted")
+
+
+def _at_stake(folder: Path, member: Member) -> str:
+    """Describe what the folder's keys control; empty only if the node shows that it is nothing."""
+    unknown = "any bond, earnings and balance of its miner"
+    if running_pid(folder) is None:
+        return f"{unknown}, which the stopped node cannot tell"
+    stores = [folder / ACCOUNT]
+    if wallet_folder().resolve().is_relative_to(folder.resolve()):
+        stores.append(wallet_folder())
+    try:
+        accounts = [Address(account.address) for store in stores for account in Keystore(store).list()]
+        found = asyncio.run(asyncio.wait_for(_read(member.url, accounts), READ_SECONDS))
+        node = Endpoint(member.url)
+        if unpaid := int((node.call("noria_earningsByDay") or {}).get("unpaidWei", 0)):
+            found.append(f"unpaid earnings of {short_amount(unpaid)}")
+        status = node.call("noria_status")
+    except (AccountError, ChainAccessError, OperationError, TimeoutError) as error:
+        return f"{unknown}, which the node does not tell ({str(error) or 'no answer in time'})"
+    if not found and (status["syncing"] or status["problems"]):
+        return f"{unknown}, which a node with problems may not know of"
+    return ", ".join(found)
+
+
+async def _read(url: str, accounts: list[Address]) -> list[str]:
+    async with RpcAccess(url) as access:
+        return [line for account in accounts for line in await holdings(access, account)]
+
+
+async def holdings(access: RpcAccess, account: Address) -> list[str]:
+    """Describe the money and the offices that only an account's key can recover."""
+    amounts = {}
+    if (bond := await read_bond(access, account)) is not None:
+        amounts["a bond of"] = bond.wei + bond.unbonding
+    if await oracle.has_oracle(access):
+        seat = await oracle.read_seat(access, account)
+        amounts["a bond in the oracle of"] = 0 if seat is None else seat.bond
+        amounts["credit in the oracle of"] = await oracle.read_credit(access, account)
+    jobs = await find_jobs(access, account, ended=0)
+    amounts["budgets of jobs of"] = jobs.locked
+    if (balance := await access.balance(account)) >= DUST_WEI:
+        amounts[f"the balance of {checksum_address(account)} of"] = balance
+    found = [f"{name} {short_amount(wei)}" for name, wei in amounts.items() if wei]
+    if jobs.unread:
+        found.append(f"any budgets among {jobs.unread:,} jobs that could not be searched in time")
+    if await access.code(CHAIN_HUB):
+        if owed := await read_owed(access, account):
+            found.append(f"{short_amount(owed)} that the children's hub owes")
+        for number in range(1, await read_count(access) + 1):
+            if (child := await read_child(access, number)) is not None and child.bond_owner == account:
+                found.append(f"the operator's bond of child {number}")
+    return found
+
+
+def leave_voting_set(folder: Path, member: Member) -> str:
+    """Unbond a member's miner, and wait while its votes still count.
+
+    Return why the others will miss its votes, or an empty string if they will not.
+
+    Raises
+    ------
+    StillVoting
+        If the chain runs, but the miner could not leave in time.
+    """
+    if not has_chain(folder):
+        return ""
+    if running_pid(folder) is None:
+        return "its node is stopped"
+    try:
+        return asyncio.run(_leave(member.url, read_account(folder)))
+    except (AccountError, ChainAccessError, OperationError) as error:
+        raise StillVoting(str(error)) from None
+
+
+async def _leave(url: str, account: PrivateKey) -> str:
+    async with RpcAccess(url) as access:
+        epoch_seconds = access.facts.epoch_seconds
+        if time.time() - (await access.head()).timestamp > STILL_EPOCHS * epoch_seconds:
+            return "its node has no recent block"
+        voters = await _voters(access)
+        progress = Progress()
+        if voters == {account.address}:
+            return ""
+        if (bond := await read_bond(access, account.address)) is not None and bond.wei:
+            progress("unbonding this machine's miner")
+            await leave_registry(url, account)
+        limit_seconds = LEAVING_EPOCHS * epoch_seconds
+        end = time.monotonic() + limit_seconds
+        usual = format_duration(limit_seconds / 2)
+        while account.address in await _voters(access):
+            if time.monotonic() > end:
+                raise OperationError(f"finality still needs its votes after {format_duration(limit_seconds)}")
+            progress(f"the miner votes until it has left the voting set: about {usual}")
+            await asyncio.sleep(POLL_SECONDS)
+    return ""
+
+
+async def _voters(access: RpcAccess) -> set[bytes]:
+    """Return the miners whose votes count now, or will count because a snapshot is already fixed."""
+    status = await access.ask("noria_status", kind=dict)
+    now = status["headSlot"] // access.facts.number("epoch_slots")
+    # The last final epoch supplies the voters, unless it is too old. Later ones follow as they become final.
+    final = status["finalised"]["epoch"]
+    first = final if now - final <= access.facts.number("leak_epochs") else now
+    epochs = {first, *range(max(first, now - LEAVING_EPOCHS), now + 2)}
+    snapshots = [await access.ask("noria_weights", epoch, kind=dict) for epoch in epochs]
+    return {parse_data(row["address"]) for each in snapshots for row in each["miners"]}

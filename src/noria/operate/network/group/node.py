@@ -1,0 +1,142 @@
+"""A member's node: the node of `noria mine`, which also answers invitations and pays their holders."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import structlog
+
+from noria.cli.shared.node_options import relay_settings
+from noria.node.devnet.processes import write_pid_file
+from noria.node.full import FullNode
+from noria.node.group.issued import IssuedInvitations
+from noria.node.group.old_fund import keep_fund_moved
+from noria.node.group.payer import Payer
+from noria.node.group.ports import listen
+from noria.node.group.reception import Reception
+from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.events import EventReporter
+from noria.operate.miner.folder import PID, MineFolder, write_private
+from noria.operate.miner.network import NetworkTarget
+from noria.operate.miner.node import MinerNode, node_config
+from noria.operate.miner.options import MiningOptions, usable_cores
+from noria.operate.network.group.folder import STATE, Member, NodeState
+from noria.operate.network.group.using import select_own_network
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.error_text import describe
+from noria.primitives.errors import OperationError
+from noria.rpc.methods.group import group_registry
+from noria.rpc.registry import Registry
+from noria.rpc.server import RpcServer
+
+SUMMARY_SECONDS: Final = 300.0
+
+_log = structlog.get_logger(__name__)
+
+
+class _StateReporter(EventReporter):
+    """Logs events, and records the start-up for the command that waits for it."""
+
+    def __init__(self, folder: Path, *, is_quiet: bool) -> None:
+        super().__init__(as_json=False)
+        self._folder = folder
+        self._is_quiet = is_quiet
+        self._was_paid = False
+        self.record(NodeState())
+
+    def record(self, state: NodeState) -> None:
+        self._state = state
+        write_private(self._folder / STATE, msgspec.json.encode(state))
+
+    def report(self, event: str, text: str, **values: object) -> None:
+        _log.info(f"miner_{event}", text=text)
+        if not self._is_quiet:
+            super().report(event, text, **values)
+        if self._state.event != "registered":
+            step = "alone" if event == "peers" and values["registered"] else event
+            self._was_paid |= event == "faucet"
+            is_funded = self._state.is_funded or (self._was_paid and values.get("what") == "register")
+            self.record(NodeState(step, text, is_funded))
+
+    def warn(self, text: str) -> None:
+        _log.warning("miner_warning", text=text)
+        if not self._is_quiet:
+            super().warn(text)
+
+
+@dataclass
+class _MemberNode(MinerNode):
+    member: Member
+    selects_network: bool
+
+    @asynccontextmanager
+    async def methods(self, full: FullNode) -> AsyncIterator[Registry]:
+        issued = IssuedInvitations(self.home.path)
+        fund = self.target.fund
+        reception = Reception(
+            full, self.member.group_keys(), self.member.port, issued, native=self.member.is_native
+        )
+        payer = Payer(full.access, issued, [*filter(None, [fund]), self.identity.account])
+        tasks = BackgroundTasks("group")
+        try:
+            if fund is not None:
+                tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
+            tasks.spawn(payer.admissions.keep_expelling())
+            async with super().methods(full) as methods:
+                methods.include(group_registry(reception, payer))
+                yield methods
+        finally:
+            await tasks.stop()
+            await payer.stop()
+
+    def started(self, full: FullNode, server: RpcServer) -> None:
+        if self.selects_network:
+            select_own_network(self.home.path, self.member, full.chain.rules.genesis_root)
+        super().started(full, server)
+
+
+def run_member(folder: Path, member: Member, *, is_quiet: bool) -> None:
+    """Run a member's node until a signal stops it. A quiet node writes only to its folder."""
+    with MineFolder(folder) as home:
+        os.chdir(home.path)
+        reporter = _StateReporter(home.path, is_quiet=is_quiet)
+        write_pid_file(home.path / PID, os.getpid())
+        try:
+            _node(home, member, reporter, selects_network=not is_quiet).run()
+        except Exception as error:
+            with suppress(OperationError):
+                reporter.record(NodeState("error", describe(error)))
+            raise
+
+
+def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_network: bool) -> MinerNode:
+    listen(member.host, member.port, "--port").close()
+    listen(member.host, member.rpc_port, "--rpc-port").close()
+    identity = home.identity()
+    sponsors = tuple(filter(None, [member.sponsor()]))
+    spec = NodeFolder(home.node).specification(None)
+    target = NetworkTarget(
+        None, spec, tuple(home.settings().bootstrap), None, member.old_fund(spec), sponsors
+    )
+    options = MiningOptions(
+        cores=usable_cores(member.cores),
+        enclave=member.enclave,
+        pccs=member.pccs or None,
+        register_enclave=member.register_enclave,
+        no_bond=not member.bond,
+        oracle=member.oracle,
+        native=member.native,
+    )
+    listening = [f"/ip4/{member.host}/tcp/{member.port}"]
+    config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
+    config = replace(config, checkpoint=member.checkpoint or None, full=member.full, hosting=member.hosting)
+    config = replace(config, rpc_host=member.host, **relay_settings(member.relay))
+    return _MemberNode(
+        home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, selects_network
+    )

@@ -1,0 +1,230 @@
+"""Starts and stops a member's node, which outlives the starting command."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from noria.cli.network.output import Progress, say
+from noria.cli.network.reporter_programs import with_programs
+from noria.cli.shared.output import warn
+from noria.client.providers.endpoint import Endpoint
+from noria.execution.contract import MinerRegistry
+from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
+from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.operate.miner.folder import NODE
+from noria.operate.miner.log import last_lines
+from noria.operate.network.group import service
+from noria.operate.network.group.folder import (
+    OUTPUT,
+    STATE,
+    Member,
+    NodeState,
+    command_for,
+    has_chain,
+    load_state,
+    running_pid,
+    save_member,
+)
+from noria.operate.network.group.service import Autostart
+from noria.operate.network.group.using import admit_own_accounts, select_own_network
+from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of
+from noria.primitives.hexes import parse_data
+from noria.primitives.types import Hash32
+
+STALL_SECONDS: Final = 150.0
+"""Time limit for one step of a node's start. The node's own limits are shorter and give better reasons."""
+ALONE_SECONDS: Final = 15.0
+"""Time after which the command stops waiting for the peers of a registered miner."""
+RELAY_SECONDS: Final = 30.0
+"""Time for which the command waits for a private miner's first relay."""
+_ROUTINE: Final = ("node", "synced", "faucet")
+
+
+def start(folder: Path, member: Member, *, foreground: bool) -> None:
+    """Start the node unless it runs, wait until it mines, and select it for this user's clients.
+
+    A failure or Ctrl-C stops the node that this call has started.
+    """
+    if not has_chain(folder):
+        again = f"create {member.name}" if member.is_creator else "join INVITATION"
+        raise OperationError(
+            f"{member.name} has not started here yet: run {command_for(again, folder)} again"
+        )
+    if foreground:
+        from noria.operate.network.group.node import run_member
+
+        run_member(folder, member, is_quiet=False)
+        return
+    is_ours = running_pid(folder) is None
+    try:
+        if is_ours and not member.service:
+            service.remove(folder)
+        if member.service and (host := service.other_host(folder)):
+            warn(f"the node started with the host {host} so far; from now on it starts with this one")
+        autostart = service.register(folder, member.name) if member.service else Autostart.NEVER
+        state = _await(folder, _launch(folder, autostart) if is_ours else None)
+    except BaseException:
+        if is_ours:
+            stop(folder)
+        raise
+    node = Endpoint(member.url)
+    root = parse_data(node.call("noria_status")["genesisRoot"])
+    select_own_network(folder, member, root, node.call("noria_nodes"))
+    if state.is_funded and is_ours:
+        say(f"Joined {member.name}. The invitation paid the bond. Work can arrive within a minute.")
+    if member.is_native and state.event != "alone":
+        asyncio.run(admit_own_accounts(folder, member))
+    _report_relays(node)
+    for problem in node.call("noria_status").get("storageProblems", ()):
+        warn(problem)
+    restart = {
+        Autostart.AT_BOOT: "It starts again when this machine starts.",
+        Autostart.AT_LOGIN: "After a restart of this machine, it starts again when you log in.",
+        Autostart.NEVER: f"After a restart of this machine, run {command_for('up', folder)}.",
+    }[autostart]
+    if state.event == "alone":
+        warn(f"{state.text}; if their addresses changed, join again with a member's current invitation")
+        if member.science:
+            say("At their first start, the others take minutes to fetch and compile python-science.")
+        say(f"{member.name} is running on this machine and keeps dialling the others. {restart}")
+    else:
+        say(f"{member.name} is running here and has {count_of(miner_count(member.url), 'miner')}. {restart}")
+    say(f"Pages: {member.url}/")
+
+
+def stop(folder: Path) -> None:
+    """Stop the node and keep it from starting with the machine."""
+    service.remove(folder)
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        if (pid := running_pid(folder)) is None:
+            return
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+            os.kill(pid, signal.SIGCONT)
+        end = time.monotonic() + STOP_SECONDS
+        while running_pid(folder) is not None and time.monotonic() < end:
+            time.sleep(POLL_SECONDS)
+    if running_pid(folder) is not None:
+        raise OperationError(f"process {pid} survived SIGKILL: check this machine's disk")
+
+
+def stop_for_restart(folder: Path) -> None:
+    """Stop the node if it runs, and tell the user why."""
+    if running_pid(folder) is not None:
+        say("Stopping this machine's node to set it up again.")
+        stop(folder)
+
+
+def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Member:
+    """Store a member's native settings, and stop its node if they differ from the saved ones."""
+    if native == member.native:
+        return member
+    if native["native"] and not member.bond:
+        raise OperationError(
+            "--native needs a bonded miner: repeat `noria network join` with --bond --native"
+        )
+    stop_for_restart(folder)
+    save_member(folder, member := replace(member, native=native))
+    return member
+
+
+def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None) -> None:
+    """Store this member's list of reporters' programs, and stop its node if the list is new."""
+    if has_chain(folder) and (spec := with_programs(folder / NODE / SPEC_FILE, programs)) is not None:
+        stop_for_restart(folder)
+        save_spec(folder / NODE, spec, replace=True)
+
+
+def has_peers(folder: Path, member: Member) -> bool:
+    """Return whether the node runs and is connected to its group."""
+    try:
+        return running_pid(folder) is not None and bool(Endpoint(member.url).call("noria_peers"))
+    except OperationError:
+        return False
+
+
+def miner_count(url: str) -> int:
+    """Return the number of registered miners."""
+    call = {"to": f"0x{MinerRegistry.address.hex()}", "data": f"0x{MinerRegistry.encode('count').hex()}"}
+    return Endpoint(url).quantity("eth_call", call, "latest")
+
+
+def _report_relays(node: Endpoint) -> None:
+    """Wait for the first relay if this machine is behind a router, and print the result."""
+    progress = Progress()
+    end = time.monotonic() + RELAY_SECONDS
+    while (found := node.call("noria_status")["reachability"])["state"] == "private":
+        if found.get("relays"):
+            say(f"This machine is {found['summary']}.")
+            return
+        if time.monotonic() > end:
+            warn(found["problem"] or f"this machine is {found['summary']}")
+            return
+        progress("this machine's port is closed: looking for a relay")
+        time.sleep(POLL_SECONDS)
+
+
+def _launch(folder: Path, autostart: Autostart) -> subprocess.Popen[bytes] | None:
+    """Start the node's process, and return it unless systemd owns it."""
+    for name in (STATE, OUTPUT):
+        (folder / name).unlink(missing_ok=True)
+    # A unit that starts at login would end at logout, so only a lingering user's unit runs the node now.
+    if autostart is Autostart.AT_BOOT and service.start(folder):
+        return None
+    with (folder / OUTPUT).open("wb") as output:
+        return subprocess.Popen(
+            service.node_command(folder),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=output,
+            start_new_session=True,
+        )
+
+
+def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
+    """Print the node's progress until it mines, or until it is clear that all other machines are away."""
+    progress = Progress()
+    last = NodeState()
+    since = time.monotonic()
+    has_run = False
+    try:
+        while True:
+            has_exited = child is not None and child.poll() is not None
+            is_running = running_pid(folder) is not None
+            state = load_state(folder)
+            if state.event == "error":
+                raise OperationError(state.text)
+            if not is_running and (has_run or has_exited):
+                reason = "".join(last_lines(folder / OUTPUT, 1)).removeprefix("error: ") or "no message"
+                raise OperationError(f"the node has exited ({reason}): see {command_for('logs', folder)}")
+            has_run = is_running
+            if state != last:
+                last = state
+                since = time.monotonic()
+            waited = time.monotonic() - since
+            if state.event == "registered" or (state.event == "alone" and waited > ALONE_SECONDS):
+                return state
+            # A large enclave loads for minutes, and the node limits that wait itself.
+            if waited > STALL_SECONDS and state.event != "enclave":
+                raise OperationError(
+                    f"no progress for {STALL_SECONDS:g} s ({state.text}): see {command_for('logs', folder)}"
+                )
+            if state.event not in _ROUTINE and (waited > 2 or state.event not in ("alone", "peers")):
+                progress(state.text)
+            time.sleep(POLL_SECONDS)
+    except BaseException:
+        # `stop` cannot find a process that has not written its pid file yet.
+        if child is not None and running_pid(folder) != child.pid:
+            child.kill()
+            child.wait()
+        raise

@@ -1,0 +1,212 @@
+"""Selects a group's network for this user's jobs and wallet."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.members import is_member
+from noria.cli.job.quotes import ASKED_MAX, read_offers
+from noria.cli.network.output import Progress, say
+from noria.cli.shared.output import warn
+from noria.client.providers.light.access import LightAccess
+from noria.client.providers.light.folder import save_folder
+from noria.client.providers.light.nodes import NodesTooOld
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.saved_network import GroupNetwork, SavedNetworkError, load_network, save_network
+from noria.client.sponsors import seek_admission
+from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
+from noria.market.sponsorship import Sponsor
+from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
+from noria.node.group.invitation import GroupKeys, Invitation, parse_invitation
+from noria.node.group.inviter import Inviter
+from noria.node.group.issued import IssuedInvitations
+from noria.node.group.ports import EVERYWHERE, own_address
+from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.folder import NODE, read_account
+from noria.operate.network.group.folder import Member
+from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of, short_amount
+from noria.primitives.keys import PrivateKey
+from noria.primitives.times import format_time
+from noria.primitives.types import Wei
+
+RETRY_SECONDS: Final = 1.0
+REQUEST_SECONDS: Final = 3.0
+HANDOVER_TRIES: Final = 30
+"""Attempts to reach a machine between the end of its lobby and the start of its node."""
+
+
+def select_own_network(folder: Path, member: Member, genesis_root: bytes, others: Sequence[str] = ()) -> None:
+    """Make this user's clients use the member's own node first, also to fill their wallet."""
+    line = Invitation("127.0.0.1", member.rpc_port, member.code).line
+    urls = [member.url]
+    own = None
+    with suppress(GroupError):
+        line = member.invitation().line
+        if member.host == EVERYWHERE:
+            # Other machines with the same home folder read the saved network too.
+            urls.append(f"http://{own_address()}:{member.rpc_port}")
+    try:
+        own = Sponsor(tuple(urls), IssuedInvitations(folder).own_key())
+    except StoreUnusable as error:
+        warn(str(error))
+    fund = member.old_fund(NodeFolder(folder / NODE).specification(None))
+    network = GroupNetwork(
+        member.name,
+        genesis_root,
+        (member.url, *others),
+        member.invited_by or line,
+        fund.secret if fund else b"",
+        sponsor=member.sponsor(),
+        own_sponsor=own,
+    )
+    # `noria network use` may have brought a newer invitation.
+    if (before := _saved(genesis_root)) is not None and before.sponsor is not None:
+        network = replace(network, invitation=before.invitation, sponsor=before.sponsor)
+    _save(network)
+
+
+def replace_invitation(member: Member) -> None:
+    """Let a member's new invitation fill the wallet too, if this user's jobs go to that member."""
+    with suppress(SavedNetworkError):
+        if (saved := load_network()) and saved.name == member.name and member.url in saved.nodes:
+            save_network(replace(saved, invitation=member.invited_by, sponsor=member.sponsor()))
+
+
+async def admit_own_accounts(folder: Path, member: Member) -> None:
+    """Have a member's miner and this user's wallet admitted, and warn of each one that is no member."""
+
+    async def admit(name: str, key: PrivateKey, sponsors: Sequence[Sponsor] | None) -> None:
+        if await is_member(access, key.address):
+            return
+        if reason := await seek_admission(access, key, sponsors):
+            warn(f"{name} cannot use the native tier: {reason}")
+
+    try:
+        async with RpcAccess(member.url) as access:
+            await admit("this machine's miner", read_account(folder), tuple(filter(None, [member.sponsor()])))
+            await admit("your wallet", open_wallet().key, None)
+    except (ChainAccessError, WalletError) as error:
+        warn(f"the node runs, but your wallet may be no member: {error}")
+
+
+async def use_network(invitation: Invitation, wait_seconds: float) -> None:
+    """Save a group's folder, have the invitation's issuer fill the wallet, and report the miners."""
+    keys = GroupKeys(invitation.code)
+    inviter = await _started(invitation, keys, wait_seconds)
+    name = inviter.welcome.group
+    running = inviter.welcome.running
+    assert running is not None
+    spec, peers = inviter.running_chain()
+    for problem in filter(None, (inviter.clock_problem(), inviter.version_problem())):
+        warn(problem)
+    await inviter.check_peer_port()
+    url = f"http://{inviter.host}:{invitation.port}"
+    wallet = open_wallet()
+    folder = save_folder(spec, peers)
+    admission = inviter.welcome.admission
+    network = GroupNetwork(
+        name,
+        running.genesis_root,
+        (url,),
+        invitation.line,
+        keys.fund.secret if keys.fund.address in spec.alloc else b"",
+        sponsor=parse_invitation(inviter.issuer_line()).sponsor() if admission else None,
+    )
+    left = FAUCET_WEI if admission is None else int(admission.left_wei)
+    refusal = None
+    async with RpcAccess(url) as rpc, AsyncExitStack() as stack:
+        light = None
+        try:
+            light = await stack.enter_async_context(await LightAccess.open(folder, warn))
+        except NodesTooOld:
+            warn("the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this")
+        access = light or rpc
+        admitting = asyncio.create_task(seek_admission(access, wallet.key, network.sponsors))
+        stack.callback(admitting.cancel)
+        if (balance := await access.balance(wallet.address)) < FAUCET_WEI // 2:
+            Progress()("the group is filling your wallet")
+            # The issuer explains a spent allowance itself.
+            amount = Wei(min(FAUCET_WEI - balance, left or FAUCET_WEI))
+            try:
+                await faucet(
+                    access, wallet.address, amount, fund_key=network.fund_key, sponsors=network.sponsors
+                )
+            except GroupDeclines as error:
+                refusal = str(error)
+            else:
+                balance = Wei(balance + amount)
+                left = left - amount
+        # Only a native group waits for the block. The issuer finishes an admission alone.
+        await asyncio.wait([admitting], timeout=None if inviter.welcome.native else REQUEST_SECONDS)
+        if admitting.done() and (reason := admitting.result()) and inviter.welcome.native:
+            warn(f"your wallet cannot use the native tier: {reason}")
+        offers = (await read_offers(access))[:ASKED_MAX]
+        nodes = await rpc.ask("noria_nodes", kind=list[str])
+    _save(replace(network, nodes=(url, *nodes), folder=light.url if light else ""))
+    if refusal is not None:
+        if not balance:
+            raise OperationError(f"{name} is saved, but your wallet is empty, and {refusal}")
+        warn(refusal)
+    for offer in offers:
+        if offer.quote is None:
+            warn(f"miner {checksum_address(offer.terms.miner)} does not answer: {offer.problem}")
+    cores = [offer.quote.workers for offer in offers if offer.quote is not None]
+    say(
+        f"{name}: {count_of(len(cores), 'miner')} answer{'s' * (len(cores) == 1)}, "
+        f"{count_of(sum(cores), 'core')}. Your wallet contains {short_amount(balance)}."
+    )
+    if admission is not None and refusal is None:
+        say(f"The invitation can pay {short_amount(left)} more until {format_time(admission.expires)}.")
+
+
+async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float) -> Inviter:
+    """Greet the inviting machine, and wait if its lobby is still open."""
+    loop = asyncio.get_running_loop()
+    progress = Progress()
+    tries = 0
+    end = loop.time() + wait_seconds
+    while loop.time() < end:
+        try:
+            async with Inviter(invitation, keys) as inviter:
+                if inviter.welcome.running is not None:
+                    return inviter
+            progress(f"waiting until {inviter} starts {inviter.welcome.group}")
+            tries = HANDOVER_TRIES
+        except NoAnswer:
+            if not tries:
+                raise
+            tries -= 1
+        await asyncio.sleep(RETRY_SECONDS)
+    raise OperationError(
+        f"{invitation.host} (port {invitation.port}) has not started the network within {wait_seconds:g} s: "
+        "run this command again when it has"
+    )
+
+
+def _saved(genesis_root: bytes) -> GroupNetwork | None:
+    with suppress(SavedNetworkError):
+        if (saved := load_network()) is not None and saved.genesis_root == genesis_root:
+            return saved
+    return None
+
+
+def _save(network: GroupNetwork) -> None:
+    """Save a network, with the nodes and payers that only its earlier version knows."""
+    before = _saved(network.genesis_root) or network
+    save_network(
+        replace(
+            network,
+            nodes=tuple(dict.fromkeys([*network.nodes, *before.nodes])),
+            fund_key=network.fund_key or before.fund_key,
+            sponsor=network.sponsor or before.sponsor,
+            own_sponsor=network.own_sponsor or before.own_sponsor,
+        )
+    )

@@ -1,0 +1,1 @@
+"""Schedules hard forks on an existing chain."""

@@ -1,0 +1,69 @@
+"""The steps of `noria network upgrade` for a local network, whose nodes all change together."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from noria.cli.network.output import say
+from noria.cli.shared.output import warn
+from noria.consensus.slots import slot_start_seconds
+from noria.execution.spec.chain_spec import ChainSpec
+from noria.node.devnet.layout import Network, load_network
+from noria.node.devnet.processes import running, start_nodes, stop_nodes
+from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.operate.network.upgrade.advice import coming_forks, fork_problems
+from noria.operate.network.upgrade.choosing import agreed, outcome, with_time, without_coming
+from noria.operate.network.upgrade.stored import StoredChain, one_at_a_time
+from noria.primitives.errors import BadArgument
+
+LEAD_SECONDS: Final = 60
+
+
+def upgrade_local(folder: Path, seconds: int | None, *, cancel: bool) -> None:
+    """Change the schedule of all nodes, and restart those that ran. `seconds` is the value of ``--at``."""
+    network = load_network(folder.absolute())
+    with one_at_a_time(network.folder):
+        own = ChainSpec.load(network.spec, is_stored=True)
+        paths = map(network.node_folder, network.nodes)
+        chains = [StoredChain(path) for path in paths if (path / SPEC_FILE).exists()]
+        # An interrupted run may have changed some nodes. The network's own file changes last.
+        others = {chain.node.path.name: chain.spec for chain in chains}
+        newest = max((chain.newest_seconds for chain in chains), default=own.timestamp)
+        if cancel:
+            wanted = without_coming(own, newest)
+        elif seconds is None:
+            wanted = agreed(own, others, int(time.time()) + LEAD_SECONDS)
+        else:
+            wanted = with_time(own, newest, others, seconds)
+        for chain in chains:
+            if chain.is_late_for(wanted):
+                _refuse(chain, wanted)
+        active = [node for node in network.nodes if running(network, node) is not None]
+        if any(spec != wanted for spec in (own, *others.values())):
+            stop_nodes(network, active)
+            for chain in chains:
+                chain.store(wanted, partial(_refuse, chain, wanted))
+            save_spec(network.folder, wanted, replace=True)
+            if active:
+                start_nodes(network, active)
+    say(outcome(own, wanted, cancel=cancel))
+    if not active:
+        say(f"Start the nodes with `noria network up --dir {folder}`.")
+
+
+def report_forks(network: Network, head_slots: Sequence[int]) -> None:
+    """Print the forks that are to come, and warn of missing ones. `head_slots` are the running nodes'."""
+    spec = ChainSpec.load(network.spec, is_stored=True)
+    head = slot_start_seconds(spec.parameters, spec.timestamp, max(head_slots)) if head_slots else None
+    for line in coming_forks(dict(spec.forks), head):
+        say(line)
+    for line in fork_problems(dict(spec.forks), head, f"`noria network upgrade --dir {network.folder}`"):
+        warn(line)
+
+
+def _refuse(chain: StoredChain, wanted: ChainSpec) -> None:
+    raise BadArgument(f"{chain.obstacle(wanted)}: pass a later time with --at")

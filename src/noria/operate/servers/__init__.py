@@ -1,0 +1,1 @@
+"""The servers that run in the foreground until a signal stops them."""

@@ -1,0 +1,147 @@
+"""Runs the chain of ``noria dev`` with its RPC server, and prints its accounts and blocks."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria.attestation.quotes import SIMULATED_NOTICE
+from noria.execution.dev.contracts import STAND_IN_ROSTER
+from noria.execution.events import HeadEvent
+from noria.node.dev.node import DevConfig, DevNode
+from noria.operate.servers.dev_state_files import dump_file, load_file
+from noria.operate.version import client_version
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import format_amount
+from noria.primitives.concurrency.subscriptions import SubscriptionClosed
+from noria.rpc.backend import Backend, DevAccounts
+from noria.rpc.config import LOCAL_HOSTS, RpcConfig
+from noria.rpc.server import RpcServer
+
+TRANSACTIONS_SHOWN: Final = 16
+"""Most transactions logged per block. For a larger block the log gives only the count."""
+MESSAGE_BYTES_MAX: Final = 128 << 20
+"""Limit for requests and responses. Opcode traces and dumps exceed a full node's."""
+REQUEST_SECONDS: Final = 120.0
+"""Long enough to mine the most blocks that one request may ask for."""
+CALL_GAS_MAX: Final = 10**9
+"""Bounds the time of an endless call, however large the blocks are."""
+
+
+def rpc_settings(host: str, port: int, origins: list[str] | None, hosts: list[str] | None) -> RpcConfig:
+    """Return the settings of the RPC server, with the limits of a development chain."""
+    return RpcConfig(
+        host=host,
+        port=port,
+        cors_origins=tuple(origins or ()),
+        allowed_hosts=tuple(hosts or ()),
+        request_seconds=REQUEST_SECONDS,
+        max_body_bytes=MESSAGE_BYTES_MAX,
+        max_response_bytes=MESSAGE_BYTES_MAX,
+    )
+
+
+async def serve(
+    node_config: DevConfig, rpc_config: RpcConfig, quiet: bool, load: Path | None, dump: Path | None
+) -> None:
+    """Serve a chain until a signal arrives. It starts with the dump `load`, and ends by writing `dump`."""
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, stop.set)
+    async with DevNode(node_config) as node:
+        if load is not None:
+            await load_file(node.chain, load, is_replaced=load == dump)
+            if node.stand_in is not None:
+                await node.stand_in.prepare()
+        if node.chain.mempool.limits.transaction_gas_cap is None:
+            gas = min(max(node.spec.gas_limit, rpc_config.call_gas_cap), CALL_GAS_MAX)
+            rpc_config = replace(rpc_config, call_gas_cap=gas)
+        keys = {bytes(account.address): account.private_key for account in node.accounts}
+        # Hardhat's helpers refuse a node whose version does not start with a name that they know.
+        backend = Backend(
+            node.chain, f"anvil-compatible/{client_version()}", DevAccounts(keys), dev_node=node
+        )
+        async with RpcServer(backend, rpc_config) as server:
+            if not quiet:
+                _print_banner(node, server, rpc_config.host)
+            for name, source in node_config.oracle.sources if node_config.oracle else ():
+                print(f"Source     0x{source.name.hex()}  {name}")
+            print(f"Listening on {server.listening}", flush=True)
+            watcher = None if quiet else loop.create_task(_log_blocks(node), name="block-log")
+            await stop.wait()
+            # Let a second Ctrl-C interrupt the graceful shutdown.
+            for number in (signal.SIGINT, signal.SIGTERM):
+                loop.remove_signal_handler(number)
+            if watcher is not None:
+                watcher.cancel()
+        if dump is not None:
+            await dump_file(node.chain, dump)
+
+
+def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
+    """Print the accounts, keys and endpoints."""
+    head = node.chain.head
+    lines = ["Accounts and genesis balances", ""]
+    for index, account in enumerate(node.accounts):
+        funds = format_amount(node.spec.alloc[account.address].balance)
+        lines.append(f"({index}) {checksum_address(account.address)}  {funds}")
+    lines += ["", "Private keys (for development only: never send real funds to these accounts)", ""]
+    lines += [f"({index}) 0x{account.private_key.hex()}" for index, account in enumerate(node.accounts)]
+    storage = str(node.data_dir) if node.config.data_dir else "temporary folder, deleted on exit"
+    lines += [
+        "",
+        f"Chain id   {node.spec.chain_id}",
+        f"HTTP       {server.http_url}",
+        f"WebSocket  {server.websocket_url}",
+        f"Gas limit  {node.spec.gas_limit}",
+        f"Head       block {head.number}, 0x{head.hash.hex()}",
+        f"Storage    {storage}",
+        *([f"Fork       block {node.fork.block.number} of {node.fork.node.origin}"] if node.fork else []),
+        *([f"Enclaves   {SIMULATED_NOTICE}"] if node.spec.simulated_enclaves else []),
+    ]
+    if node.stand_in is not None:
+        lines.append("Oracle     this node stands in for the panel: it answers requests, but serves no feeds")
+    elif not node.fork and node.chain.engine.code(head.hash, STAND_IN_ROSTER):
+        lines.append("Oracle     this chain takes requests, but nobody answers them: add --oracle")
+    lines.append("")
+    if host not in LOCAL_HOSTS:
+        lines += [f"Warning: any machine that can reach {host} can spend from these accounts", ""]
+    print("\n".join(lines))
+
+
+async def _log_blocks(node: DevNode) -> None:
+    """Log every new head with its transactions, until cancelled."""
+    while True:
+        async with node.chain.events.subscribe_heads() as heads:
+            # If logging falls behind, subscribe again and continue with the next block.
+            with suppress(SubscriptionClosed):
+                async for event in heads:
+                    if node.logs_blocks:
+                        _log_event(node, event)
+                return
+
+
+def _log_event(node: DevNode, event: HeadEvent) -> None:
+    log = structlog.get_logger("noria.dev")
+    if event.removed:
+        log.info("blocks_removed", count=len(event.removed), head=event.head.number)
+    for header in event.added:
+        hashes = node.chain.engine.transaction_hashes(header.hash) or []
+        log.info(
+            "block",
+            number=header.number,
+            hash=header.hash,
+            transactions=len(hashes),
+            gas_used=header.gas_used,
+            base_fee_wei=header.base_fee_per_gas,
+        )
+        if len(hashes) <= TRANSACTIONS_SHOWN:
+            for index, transaction_hash in enumerate(hashes):
+                log.info("transaction", block=header.number, index=index, hash=transaction_hash)
