@@ -11,7 +11,7 @@ from noria.bindings.market import calls
 from noria.bindings.typed_data import Domain, sign_voucher
 from noria.chain.certificate_checker import CheckState
 from noria.chain.drawn_batch import drawn_batch
-from noria.cli.node.chain import _verify
+from noria.cli.node.chain import verification_output
 from noria.consensus.blocks import encode_block, make_block, signed
 from noria.consensus.certificate import PaidBatch
 from noria.consensus.payloads import read_payload_header
@@ -25,6 +25,7 @@ from noria.node.explorer.reader import view_word
 from noria.node.services.block_income import block_income
 from noria.node.storage.data_dir import save_spec
 from noria.node.view import NodeView
+from noria.operate.network.verification import verify_stored
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.chain.harness import PARAMETERS, Network, address, agree, chain_of, key, running, with_wages
@@ -156,11 +157,14 @@ def test_paid_work_earns_blocks_after_the_fork(tmp_path, capsys):
     (folder / "programs" / "spin.wasm").write_bytes(SPIN)
     save_spec(folder, network.spec)
     height = 1 + next(n for n, block in enumerate(blocks) if block.paid_batch)
-    asyncio.run(_verify(folder, height, []))
+    totals = asyncio.run(verify_stored(folder, height, [], print))
+    verification_output(totals, with_block=True).print(as_json=False)
     grants = Counter(map(form_of, blocks[:height]))["grant"]
     printed = capsys.readouterr().out
     assert f"batch         0x{BATCH.root.hex()}\nsource        job 1, assignment 0\n" in printed
     assert f"1 name paid work that nodes cannot repeat, and {grants} were won by grant" in printed
+    values = verification_output(totals, with_block=False).json
+    assert (values["height"], values["paid_work"], values["grants"]) == (height, 1, grants)
 
 
 @pytest.mark.parametrize("delay", [0, 1])

@@ -44,4 +44,4 @@ def test_no_files_import_each_other_even_inside_functions() -> None:
     files = graph.find_descendants("noria.cli")
     imports = {name: graph.find_modules_directly_imported_by(name) & files for name in files}
     order = list(TopologicalSorter(imports).static_order())  # The error names the files of a cycle.
-    assert order.index("noria.operate.servers.full_node") < order.index("noria.cli.node.command")
+    assert order.index("noria.cli.node.dev_banner") < order.index("noria.cli.node.dev")

@@ -28,8 +28,6 @@ from unittest.mock import patch
 
 from noria.cli.mining.folder import MineFolder, SavedNetwork
 from noria.cli.shared.endpoint import Endpoint
-from noria.cli.shared.errors import CommandError
-from noria.market.miner.interval_set import IntervalSet
 from noria.market.miner.journal import open_journal
 from noria.market.miner.journal_records import (
     AssignmentRecord,
@@ -43,6 +41,9 @@ from noria.market.miner.journal_records import (
     update_sums,
     update_voucher,
 )
+
+from noria.cli.shared.errors import CommandError
+from noria.market.miner.interval_set import IntervalSet
 from noria.market.requester.journal import JobJournal
 from noria.primitives.types import Hash32
 from noria.work.functions import capture

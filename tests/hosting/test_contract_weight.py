@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria.bindings.execution_access import ExecutionAccess
-from noria.cli.node.chain import _verify
+from noria.cli.node.chain import verification_output
 from noria.consensus.certificate import PaidBatch
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS_AT_GENESIS
@@ -17,6 +17,7 @@ from noria.hosting.heads import Certificate, Head
 from noria.hosting.hub import calls, views
 from noria.node.storage.data_dir import save_spec
 from noria.node.view import NodeView
+from noria.operate.network.verification import verify_stored
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
@@ -86,5 +87,6 @@ def test_a_miner_with_only_hosting_credit_proposes_a_block(tmp_path, capsys):
     (folder / "programs").mkdir()
     (folder / "programs" / "spin.wasm").write_bytes(SPIN)
     save_spec(folder, network.spec)
-    asyncio.run(_verify(folder, height, []))
+    totals = asyncio.run(verify_stored(folder, height, [], print))
+    verification_output(totals, with_block=True).print(as_json=False)
     assert "source        hosting\n" in capsys.readouterr().out

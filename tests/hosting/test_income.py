@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.cli.mining.miner import _print_earnings
+from noria.cli.mining.miner import describe_earnings
 from noria.market.miner.payment import days
 from noria.market.miner.payment.earnings import report
 from noria.market.miner.storage.journal import open_journal
@@ -29,7 +29,7 @@ def finalized(chain):
 
 
 @pytest.mark.slow
-async def test_earnings_hold_exactly_what_a_host_gained(tmp_path, capsys):
+async def test_earnings_hold_exactly_what_a_host_gained(tmp_path):
     async with hosting_chain(tmp_path) as chain:
         app = await chain.open(price=PRICE + 1)
         (host, other, _), gained = app.hosts, 0
@@ -54,5 +54,4 @@ async def test_earnings_hold_exactly_what_a_host_gained(tmp_path, capsys):
             await journal.close()
     assert int(found["totals"]["hostingWei"]) == gained > 0
     assert found["totals"]["earnedWei"] == found["totals"]["paidWei"] == "0"
-    _print_earnings(found, has_bond=True)
-    assert f"hosting: {short_amount(gained)} collected" in capsys.readouterr().out
+    assert f"hosting: {short_amount(gained)} collected" in describe_earnings(found, has_bond=True)

@@ -13,6 +13,7 @@ import pytest
 from noria._core import MachineFailure
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import details_hash, terms_hash
+from noria.cli.mining.events import print_event
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.market.messages import NATIVE_DETAILS, BlobPart, Native, Read, native_digest
@@ -176,7 +177,7 @@ async def test_only_a_member_gets_an_offer_and_a_session(world):
 
 async def test_the_owner_is_told_once_whose_calls_run(world, capsys):
     await world.hire()
-    events = NativeEvents(EventReporter(as_json=False))
+    events = NativeEvents(EventReporter(print_event))
     for _ in range(2):
         events.report(world.miner.service.status().assignments)
     assert capsys.readouterr().out.lower().count(f"job 1: runs native calls for 0x{BOSS.address.hex()}") == 1

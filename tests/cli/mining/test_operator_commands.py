@@ -18,9 +18,11 @@ import pytest
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import MINER_REGISTRY
+from noria.market.miner.pause import PAUSE_FILE
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.node.storage.data_dir import save_spec, store_path
 from noria.operate.miner import registration
+from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.registration import register_call, unbond_call
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -77,6 +79,9 @@ def test_a_miners_key_is_made_in_an_encrypted_file(run: Run, tmp_path: Path, pas
     kept = file.read_bytes()
     assert_one_line_error(run("miner", "key", file, "--password-file", password), 1, str(file))
     assert file.read_bytes() == kept
+    other = tmp_path / "other.json"
+    found = json.loads(run("miner", "key", other, "--password-file", password, "--json").stdout)
+    assert found == {"public_key": "0x" + json.loads(other.read_text())["pubkey"], "file": str(other)}
 
 
 # ---------------------------------------------------------------- registration and bond
@@ -146,10 +151,15 @@ def test_on_a_development_chain_a_late_change_waits_for_the_next_epoch(
 
         keys = ["--miner-keystore", tmp_path / "key.json", "--miner-password-file", password]
         assert late(1, "register", *keys, "--peer-id", "a peer", "--bond", "4001 NOR") == str(4_001 * NOR)
-        assert late(2, "update", "--capacity", "7") == str(4_001 * NOR)
+        assert late(2, "update", "--capacity", "7", "--json") == str(4_001 * NOR)
         assert late(3, "unbond", "--amount", "1 NOR") == str(4_000 * NOR)
         monkeypatch.setattr(registration, "send_change", send_change)
         assert run("miner", "wake", *signing, "--rpc", dev.url).stdout == f"{shown(NEW)} is active\n"
+        woken = run("miner", "wake", *signing, "--rpc", dev.url, "--json")
+        assert json.loads(woken.stdout) == {"address": shown(NEW), "active": True}
+        rpc(dev.url, "evm_setNextBlockTimestamp", hex(genesis + 100_000 * seconds))
+        paid = run("miner", "withdraw", *signing, "--rpc", dev.url, "--json")
+        assert json.loads(paid.stdout) == {"address": shown(NEW), "paid_wei": str(NOR)}
 
 
 @pytest.mark.long
@@ -177,7 +187,7 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         def signing(number: int) -> list[str | Path]:
             return ["--from", shown(number), "--keystore", accounts, "--password-file", password]
 
-        own = json_of("status")
+        own = json_of("status", "--json")
         assert own["address"] == shown(0).lower()
         assert own["node"].keys() >= {"blocks", "votes"}
         (tmp_path / "mine/node").mkdir(parents=True)
@@ -241,6 +251,16 @@ def test_how_much_is_unbonded_must_be_given(run: Run, how: tuple[str, ...]) -> N
 
 def test_the_status_of_a_stopped_miner_names_its_folder(run: Run, tmp_path: Path) -> None:
     assert_one_line_error(run("miner", "status", "--dir", tmp_path), 2, f"no miner is running in {tmp_path}")
+
+
+def test_resume_tells_programs_whether_the_miner_was_paused(run: Run, tmp_path: Path) -> None:
+    with MineFolder(tmp_path / "miner") as home:
+        home.identity()
+    home.node.mkdir()
+    (home.node / PAUSE_FILE).touch()
+    for was_paused in (True, False):
+        done = run("miner", "resume", "--dir", home.path, "--no-top-up", "--json")
+        assert json.loads(done.stdout) == {"was_paused": was_paused, "added_wei": "0"}
 
 
 def test_a_value_to_update_must_be_given(run: Run) -> None:

@@ -296,7 +296,7 @@ def test_keys_that_finality_still_needs_go_only_with_yes(
 
     for name in ("XDG_DATA_HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.setenv(name, str(tmp_path))
-    monkeypatch.setattr(operating, "leave_voting_set", stuck)
+    monkeypatch.setattr("noria.operate.network.group.leaving.leave_voting_set", stuck)
     (tmp_path / "member").mkdir()
     key = file_with(tmp_path / "member" / "miner.key.json", "")
     with nullcontext() if is_sure else pytest.raises(OperationError, match="nothing was deleted"):

@@ -5,10 +5,11 @@ from typing import Any
 
 import pytest
 
-from noria.cli.network.commands import _save_pointer
+from noria.cli.network.output import printer
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NodeEntry
 from noria.operate.network import local_nodes
+from noria.operate.network.local import save_pointer
 from noria.primitives.errors import OperationError
 from tests.cli.command import assert_one_line_error, noria_here
 
@@ -26,7 +27,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("runtime")
 def test_the_last_network_is_found_but_not_deleted_from_another_folder(tmp_path: Path, capsys: Any) -> None:
     folder = make_network(tmp_path / "far", NetworkPlan(nodes=1, units=1)).folder
-    _save_pointer(folder)
+    save_pointer(folder, print)
     for words in (["status"], ["logs"], ["partition", "--heal"], ["down"]):
         outcome = noria_here(capsys, "network", *words)
         assert (outcome.returncode, f"using the network in {folder}" in outcome.stderr) == (0, True), outcome
@@ -48,5 +49,5 @@ def test_a_refused_connection_is_named_only_if_the_wait_fails(
     network.save()
     monkeypatch.setattr(local_nodes, "running", lambda *_: 1)
     with pytest.raises(OperationError, match=r"not ready after 0 s: node-1: .*refused"):
-        local_nodes.await_milestone(network, local_nodes.Until.BLOCKS, 0)
+        local_nodes.await_milestone(network, local_nodes.Until.BLOCKS, 0, printer())
     assert capsys.readouterr().err == "waiting: node-1 does not answer yet\n"

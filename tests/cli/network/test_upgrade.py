@@ -1,6 +1,7 @@
 """Choosing and storing a schedule of forks, without running nodes."""
 
 import io
+import json
 import re
 import shutil
 import subprocess
@@ -10,12 +11,13 @@ import time
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.network.upgrade.commands import chain_app, network_app, parse_time
+from noria.cli.network.upgrade.commands import chain_app, confirm_resync, network_app, parse_time
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS
 from noria.execution.spec.upgrades import scheduled
@@ -28,7 +30,7 @@ from noria.operate.network.upgrade.group import default_seconds
 from noria.operate.network.upgrade.single import upgrade_folder
 from noria.operate.network.upgrade.stored import StoredChain
 from noria.primitives.errors import BadArgument, OperationError
-from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria, noria_here
 from tests.fixtures import REPOSITORY
 
 NOW = 1_800_000_000
@@ -164,6 +166,25 @@ def test_a_folder_schedules_moves_and_cancels_its_forks(node: Path) -> None:
 
 
 @pytest.mark.slow
+def test_an_upgrade_and_a_compaction_as_json(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def run(*words: str) -> Any:
+        return json.loads(noria_here(capsys, "chain", *words, "--data-dir", node, "--json").stdout)
+
+    chain = StoredChain(node)
+    seconds = chain.newest_seconds + 1
+    forks = dict(scheduled(chain.spec, seconds, 0).forks)
+    for changed in (True, False):
+        assert run("upgrade", "--at", str(seconds)) == {
+            "name": chain.spec.name,
+            "forks": forks,
+            "changed": changed,
+        }
+    compacted = run("compact", "--archive")
+    assert compacted["bytes_after"] > 0
+    assert compacted["first_block"] <= 1
+
+
+@pytest.mark.slow
 def test_a_folder_without_a_chain_stays_empty(tmp_path: Path) -> None:
     assert_one_line_error(noria("chain", "upgrade", "--data-dir", tmp_path, "--cancel"), 2, "holds no chain")
     assert_one_line_error(noria("network", "upgrade", "--dir", tmp_path), 1, "found no network")
@@ -177,20 +198,20 @@ def test_a_terminal_is_asked_before_blocks_are_deleted(
     chain, before = StoredChain(node), precious(node)
     monkeypatch.setattr("sys.stdin", type("Terminal", (io.StringIO,), {"isatty": lambda _: True})(answer))
     with pytest.raises(OperationError, match="nothing was changed") if is_kept else nullcontext():
-        upgrade_folder(node, chain.newest_seconds, is_sure=False)
+        upgrade_folder(node, chain.newest_seconds, print, confirm_resync)
     assert bool(stores(node)) == (chain.node.specification(None) == chain.spec) == is_kept
     assert precious(node) == before
 
 
 def test_a_copy_beside_the_blocks_is_not_deleted(node: Path) -> None:
     (copy := node / "blocks.sqlite.bak").write_bytes(b"kept")
-    upgrade_folder(node, StoredChain(node).newest_seconds, is_sure=True)
+    upgrade_folder(node, StoredChain(node).newest_seconds, print, lambda _: None)
     assert stores(node) == [copy]
 
 
 def test_of_two_commands_the_slower_one_changes_nothing(node: Path) -> None:
     slower = StoredChain(node)
-    upgrade_folder(node, slower.newest_seconds + 1, is_sure=False)
+    upgrade_folder(node, slower.newest_seconds + 1, print, confirm_resync)
     with pytest.raises(OperationError, match="another command"):
         slower.store(scheduled(slower.spec, slower.newest_seconds, 0), lambda: None)
     assert StoredChain(node).newest_seconds == slower.newest_seconds
@@ -203,8 +224,8 @@ async def test_a_development_chain_upgrades_but_never_loses_its_blocks(
     async with DevNode(DevConfig(data_dir=tmp_path)) as node:
         head = await node.chain.mine()
     with pytest.raises(BadArgument, match="pass a later time"):
-        upgrade_folder(tmp_path, head.timestamp, is_sure=True)
-    upgrade_folder(tmp_path, head.timestamp + 1, is_sure=False)
+        upgrade_folder(tmp_path, head.timestamp, print, lambda _: None)
+    upgrade_folder(tmp_path, head.timestamp + 1, print, confirm_resync)
     async with DevNode(DevConfig(data_dir=tmp_path)) as node:
         assert node.chain.spec.is_active("wages", (await node.chain.mine()).timestamp)
 
@@ -226,7 +247,7 @@ for step in itertools.count():
                     os.kill(os.getpid(), signal.SIGKILL)
 
         sys.addaudithook(hook)
-        upgrade_folder(copy, seconds, is_sure=True)
+        upgrade_folder(copy, seconds, print, lambda _: None)
         os._exit(0)
     if (status := os.wait()[1]) != signal.SIGKILL:
         sys.exit(status != 0)
@@ -253,7 +274,7 @@ def test_a_killed_command_leaves_the_old_folder_or_the_new_one(node: Path, is_la
         else:
             assert StoredChain(copy).newest_seconds == chain.newest_seconds
             assert (copy / "store" / "data.mdb").exists()
-        upgrade_folder(copy, seconds, is_sure=True)
+        upgrade_folder(copy, seconds, print, lambda _: None)
         assert (folder.specification(None), precious(copy)) == (wanted, before)
         shutil.rmtree(copy)
     assert seen == {chain.spec, wanted}

@@ -37,8 +37,8 @@ main()
 """
 """The command, which here founds a chain with short epochs and the forks of 0.2.0."""
 IMPATIENT = """
-from noria.cli.network.group import process
-from noria.cli.network.upgrade import members
+from noria.operate.network.group import process
+from noria.operate.network.upgrade import members
 from noria.cli.main import main
 process.ALONE_SECONDS = members.ANSWER_SECONDS = 2
 main()

@@ -1,6 +1,7 @@
 """Full nodes start at a checkpoint over TCP, and commands print and check checkpoints."""
 
 import asyncio
+import json
 import time
 from dataclasses import replace
 
@@ -89,6 +90,13 @@ async def test_a_node_starts_at_the_printed_checkpoint_and_later_has_all_history
     async with asyncio.timeout(200), FullNode(config, "noria/0") as old, serving(old) as first:
         printed = (await asyncio.to_thread(noria, "chain", "checkpoint", "--rpc", first.http_url)).stdout
         assert parse_checkpoint(printed) == old.chain.tree.final
+        done = await asyncio.to_thread(noria, "chain", "checkpoint", "--rpc", first.http_url, "--json")
+        final = old.chain.tree.final
+        assert json.loads(done.stdout) == {
+            "checkpoint": printed.strip(),
+            "epoch": final.epoch,
+            "root": f"0x{final.root.hex()}",
+        }
         peer = old.transport.addresses[0].partition("/p2p/")[0]
         own = replace(config, data_dir=tmp_path / "new", bootstrap=(peer,), checkpoint=printed)
         async with FullNode(own, "noria/0") as new, serving(new) as second:

@@ -6,9 +6,9 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from noria.cli.shared.node_options import relay_settings
 from noria.network.errors import ReservationFailed
 from noria.network.transport import peer_id
+from noria.operate.miner.settings import relay_settings
 from tests.cli.command import NORIA, assert_one_line_error, noria_here
 from tests.network.relayed import start
 from tests.network.settings import seed, wait

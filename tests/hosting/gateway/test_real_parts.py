@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from noria.cli.node.gateway import serving_gateway
 from noria.hosting import hosts as hosts_module
 from noria.hosting.gateway.sites import Gateway
 from noria.hosting.hosts import Hosts
 from noria.node.full import FullNode
 from noria.node.view import NodeView
+from noria.operate.servers.gateway import serving_gateway
 from noria.rpc.http.server import CannotListen
 from tests.chain.harness import Network
 from tests.hosting.cluster import hosting_cluster
@@ -50,10 +50,10 @@ async def test_a_node_reports_its_gateway_and_leaves_a_taken_port_only_if_told_t
         config = replace(solo_miner(tmp_path, tmp_path / "node", spec=spec), gateway=taken.getsockname()[1])
         async with FullNode(config, "noria/0") as node:
             with pytest.raises(CannotListen, match="the port is taken"):
-                async with serving_gateway(node):
+                async with serving_gateway(node, print):
                     pass
             node.config = replace(config, gateway_fallback=True, gateway_block=("notes",))
-            async with serving_gateway(node):
+            async with serving_gateway(node, print):
                 address, _, port = NodeView(node).status()["gateway"].rpartition(":")
                 assert address == "http://{name}.localhost"
                 assert status_of(await exchange(int(port), ask())) == 403

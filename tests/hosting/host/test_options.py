@@ -14,7 +14,7 @@ from noria.hosting.protocol import app_protocol
 from noria.node.config import NodeConfig, load_config
 from noria.node.devnet.layout import load_network
 from noria.node.errors import InvalidConfiguration
-from noria.operate.miner import hosting as leave_app
+from noria.primitives.addresses import checksum_address
 from tests.cli.command import assert_one_line_error, noria, noria_here
 from tests.cli.network import test_group
 from tests.hosting.chain import hosting_chain
@@ -48,12 +48,15 @@ def test_a_node_imports_no_host_until_it_hosts():
 @pytest.mark.slow
 async def test_leave_app_gives_up_only_a_hosted_application(tmp_path, monkeypatch, capsys):
     async with hosting_chain(tmp_path, 3) as chain, chain.server() as server:
-        host = (await chain.open()).hosts[0]
-        monkeypatch.setattr(leave_app, "miner_account", lambda *_: chain.miners[host])
+        host, other, *_ = (await chain.open()).hosts
+        monkeypatch.setattr("noria.cli.mining.miner.miner_account", lambda *_: chain.miners[host])
         words = "miner", "leave-app", "notes", "--node", server.http_url
         assert "no longer hosts notes" in (await asyncio.to_thread(noria_here, capsys, *words)).stdout
         assert not await views.read_hosted(chain.access, host)
         assert "does not host 'notes'" in (await asyncio.to_thread(noria_here, capsys, *words)).stderr
+        monkeypatch.setattr("noria.cli.mining.miner.miner_account", lambda *_: chain.miners[other])
+        done = await asyncio.to_thread(noria_here, capsys, *words, "--json")
+        assert json.loads(done.stdout) == {"name": "notes", "miner": checksum_address(other)}
 
 
 @pytest.mark.slow

@@ -8,11 +8,11 @@ import pytest
 from noria.bindings.court import views
 from noria.bindings.court.values import SEATS, Stage
 from noria.bindings.market.views import read_eligible_price, read_miner_terms
-from noria.cli.mining.jury import CourtEvents, court_lines
+from noria.cli.mining.events import print_event
 from noria.execution.spec.forks import FORKS, Fork
 from noria.market.jury import duty
 from noria.market.miner.pause import PAUSE_FILE, Pause
-from noria.operate.miner.events import EventReporter
+from noria.operate.miner.events import CourtEvents, EventReporter, court_lines
 from noria.operate.miner.onboarding import report_shares
 from noria.operate.miner.registration import with_reserve
 from noria.operate.miner.resume import restore_bond
@@ -85,7 +85,7 @@ async def test_a_juror_draws_seals_reveals_late_and_profits(bench, capsys, monke
     assert court.network.balance(address(0)) - balance > bench.service.duty.earned == fees
     assert bench.engines.inputs == [turns(1)]
 
-    events = CourtEvents(EventReporter(as_json=False))
+    events = CourtEvents(EventReporter(print_event))
     for _ in range(2):
         events.report(bench.service.status(), None)
     assert capsys.readouterr().out.count("jury: 1 unit answered, 2.09 NOR") == 1
@@ -175,11 +175,15 @@ async def test_a_miner_learns_of_a_conviction_once_and_recovers(bench, capsys):
 
     assert court.read(read_eligible_price, address(0)) is None
     court.network.await_registry()
-    await restore_bond(court.access, key_of(0), with_reserve(BOND_MIN), 77, epoch_seconds=16)
+    before = court.read(read_miner_terms, address(0)).bond
+    added = await restore_bond(
+        court.access, key_of(0), with_reserve(BOND_MIN), 77, epoch_seconds=16, report=print
+    )
+    assert before + added == with_reserve(BOND_MIN)
     court.convict(second, 0, unit)
     terms = court.read(read_miner_terms, address(0))
     assert (terms.bond, terms.capacity) == (4_040 * NOR, 77)
     await bench.step()
     assert f"in job {second} and took 40 NOR" in Pause(bench.folder).notice
-    await report_shares(EventReporter(as_json=False), court.access, terms)
+    await report_shares(EventReporter(print_event), court.access, terms)
     assert "100 % of the seats; it has 100 % of all bonds" in capsys.readouterr().out

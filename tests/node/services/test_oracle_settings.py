@@ -7,11 +7,12 @@ import tomllib
 import msgspec
 import pytest
 
-from noria.cli.mining.oracle import OracleOptions, with_environment
+from noria.cli.mining.oracle import OracleOptions
 from noria.node.config import load_config
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.node.devnet.settings import change_settings
 from noria.node.errors import InvalidConfiguration
+from noria.operate.miner.settings import with_environment
 from noria.operate.network.group.folder import Member
 from noria.primitives.errors import BadArgument
 

@@ -2,11 +2,13 @@
 
 import json
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.cli.mining.events import print_event
 from noria.market.miner.payment.earnings import AssignmentEarnings, Totals
 from noria.operate.miner.events import EventReporter, MinerSnapshot, changes
 from noria.primitives.amounts import parse_amount
@@ -83,10 +85,10 @@ def test_prices_and_counts() -> None:
 
 
 def test_events_for_programs_and_for_people(capsys: pytest.CaptureFixture[str]) -> None:
-    EventReporter(as_json=True).report("paid", "job 7 paid", wei="5")
+    EventReporter(partial(print_event, as_json=True)).report("paid", "job 7 paid", wei="5")
     found = json.loads(capsys.readouterr().out)
     assert (found["event"], found["wei"]) == ("paid", "5")
-    people = EventReporter(as_json=False)
+    people = EventReporter(print_event)
     people.wait("sync", "catching\x1b[2J up")
     people.wait("sync", "catching\x1b[2J up")
     people.warn("a\nb")

@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from noria.cli.network.group.operating import confirm_loss
 from noria.operate.network.group import leaving
 from noria.primitives.errors import BadArgument
 
@@ -24,4 +25,4 @@ def test_a_miner_without_a_bond_is_told_to_send(tmp_path, monkeypatch, stake, co
     monkeypatch.setattr(leaving, "_at_stake", lambda *_: stake)
     monkeypatch.setattr("sys.stdin", io.StringIO())
     with pytest.raises(BadArgument, match=f"To keep the money, run `{command}"):
-        leaving.confirm_loss(tmp_path, None)
+        confirm_loss(tmp_path, None)

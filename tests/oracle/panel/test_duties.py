@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from noria.bindings.market.calls import call_data
-from noria.cli.mining.seat import join_oracle, leave_oracle
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.execution.spec.forks import CHILDREN, ENCLAVES, SAFEGUARDS
 from noria.execution.system_contracts import MINER_REGISTRY, REPORTER_REGISTRY
 from noria.network.errors import RequestRefused
+from noria.operate.miner.seat import SeatExit, join_oracle, leave_oracle
 from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered, Reported
 from noria.oracle.observation import Observation
@@ -68,7 +68,9 @@ async def test_a_reporter_that_leaves_gets_all_its_money_back_and_stays_out_unti
     async with panel_network(tmp_path, 4) as net:
         member = net.members[0]
         before = await net.access.balance(member.account.address)
-        assert "100 NOR is free from term 3" in await net.run(leave_oracle(net.access, member.account))
+        left = await net.run(leave_oracle(net.access, member.account))
+        assert "100 NOR is free from term 3" in left.text
+        assert (left.bound, left.free_term, left.paid) == (BOND, 3, 0)
         assert member.status["state"] == "leaving"
         await net.skip_terms(2)
         await net.next(Withdrawn)
@@ -88,11 +90,12 @@ async def test_the_command_returns_the_bond_of_a_stopped_reporter(tmp_path):
     async with panel_network(tmp_path, 4) as net:
         member = net.members[0]
         await member.kill()
-        assert "already" in await join_oracle(net.access, member.account)
+        assert await join_oracle(net.access, member.account) is False
         await net.run(leave_oracle(net.access, member.account))
         await net.skip_terms(2)
         await net.blocks()
-        assert await net.run(leave_oracle(net.access, member.account)) == "the oracle has paid out 100 NOR"
+        left = await net.run(leave_oracle(net.access, member.account))
+        assert left == SeatExit("the oracle has paid out 100 NOR", paid=BOND)
         assert await leave_oracle(net.access, member.account) is None
 
 

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.shared.node_options import load_settings
+from noria.operate.miner.accounts import configured_account
 from noria.operate.miner.folder import chosen_folder, read_account
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
@@ -36,10 +36,4 @@ def miner_account(folder: Path | None, config: Path | None) -> PrivateKey:
         return read_account(chosen_folder(folder))
     if folder is not None:
         raise BadArgument("--dir and --config both name a miner: pass one of them")
-
-    from noria.node.services.market import account_key
-
-    account = account_key(load_settings(config, {"mine_jobs": True})[0])
-    if account is None:
-        raise BadArgument(f"{config} has no miner_account_keystore: pass the file of a miner's node")
-    return account
+    return configured_account(config)

@@ -7,10 +7,7 @@ from typing import Annotated
 
 import typer
 
-from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.node.config import check_pccs
-from noria.node.errors import InvalidConfiguration
-from noria.primitives.errors import BadArgument, bad_argument
+from noria.operate.miner.settings import SIMULATED_NETWORK
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,19 +38,7 @@ class EnclaveOptions:
     ] = None
 
 
-def check_enclave_options(*, enclave: bool, pccs: str | None, registers: bool, has_bond: bool) -> None:
-    """Raise `BadArgument` if the options contradict each other."""
-    if not has_bond and not enclave:
-        raise BadArgument("--no-bond needs --enclave: only an attested machine can be hired without a bond")
-    if not has_bond and not registers:
-        raise BadArgument("--no-bond needs a registered enclave: pass --register-enclave")
-    if pccs is not None and not enclave:
-        raise BadArgument("--pccs applies only to an enclave: add --enclave")
-    with bad_argument(InvalidConfiguration, prefix="--"):
-        check_pccs(pccs)
-
-
 def notify_if_simulated(is_simulated: bool) -> None:
     """Print the notice about simulated enclaves on standard error."""
     if is_simulated:
-        typer.echo(f"this network's enclaves are {SIMULATED_NOTICE}", err=True)
+        typer.echo(SIMULATED_NETWORK, err=True)

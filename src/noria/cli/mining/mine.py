@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options, notify_if_simulated
+from noria.cli.mining.enclave import EnclaveOptions, notify_if_simulated
+from noria.cli.mining.events import print_event
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.node_options import (
     CheckpointOption,
@@ -22,34 +23,25 @@ from noria.cli.shared.node_options import (
     FullOption,
     RelayOption,
     check_start_options,
-    relay_settings,
 )
-from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.quantities import parse_fuel
-from noria.enclave.image_tools import EnclaveUnavailable
-from noria.enclave.machine import plan_launch
 from noria.node.devnet.layout import has_network
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
+from noria.operate.miner.machine import check_enclave_machine
 from noria.operate.miner.network import NetworkTarget, chain_files, find_target
 from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
+from noria.operate.miner.settings import check_enclave_options, relay_settings
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import BadArgument
 
-EXAMPLES: Final = examples(
-    "noria mine",
-    "noria mine --ask-price '0.002 gwei' --cores 4 --dir ./my-miner",
-    "noria mine --enclave --no-bond",
-    "noria mine --oracle",
-    "noria mine --native-for 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
-    "noria mine --network ./network-folder",
-    "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
-)
+app = typer.Typer()
 
 
-@with_groups
-def mine(
-    *,
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TermOptions:
+    """The options that say what a miner offers."""
+
     ask: Annotated[
         str | None,
         typer.Option(
@@ -59,7 +51,7 @@ def mine(
             metavar="AMOUNT",
             show_default="the chain's floor price",
         ),
-    ] = None,
+    ] = None
     capacity: Annotated[
         str | None,
         typer.Option(
@@ -67,28 +59,82 @@ def mine(
             metavar="FUEL",
             show_default="all that the bond covers",
         ),
-    ] = None,
+    ] = None
     cores: Annotated[
         int,
         typer.Option(min=0, max=CORES_MAX, help="Units to run in parallel; 0 uses all cores but one."),
-    ] = 0,
+    ] = 0
     bond: Annotated[
         str | None,
         typer.Option(
             help="Bond to deposit at registration.", metavar="AMOUNT", show_default="the minimum plus 2 %"
         ),
-    ] = None,
-    jury: JuryOption = None,
-    hosting: HostingOption = None,
-    enclave: EnclaveOptions,
-    oracle: OracleOptions,
-    native: NativeOptions,
+    ] = None
+    jury: JuryOption = None
+    hosting: HostingOption = None
+    enclave: EnclaveOptions
+    oracle: OracleOptions
+    native: NativeOptions
     no_bond: Annotated[
         bool,
         typer.Option(
             "--no-bond", help="With --enclave: pay no bond, and run only jobs that name this miner."
         ),
-    ] = False,
+    ] = False
+
+    def parse(self, folder: Path) -> MiningOptions:
+        """Return the terms of the miner in `folder`, or raise `BadArgument`."""
+        options = MiningOptions(
+            ask=None if self.ask is None else amount_option(self.ask, "--ask-price"),
+            capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),
+            cores=usable_cores(self.cores),
+            bond=None if self.bond is None else amount_option(self.bond, "--bond"),
+            enclave=bool(self.enclave.enclave),
+            pccs=self.enclave.pccs,
+            register_enclave=self.enclave.register_enclave is not False,
+            no_bond=self.no_bond,
+            oracle=self.oracle.settings(),
+            native=self.native.settings(folder),
+        )
+        check_enclave_options(
+            enclave=options.enclave,
+            pccs=options.pccs,
+            registers=options.register_enclave,
+            has_bond=not self.no_bond,
+        )
+        return options
+
+    def check_bond(self, options: MiningOptions) -> None:
+        """Raise `BadArgument` if ``--no-bond`` contradicts another option."""
+        if not self.no_bond:
+            return
+        if self.bond is not None or self.capacity is not None:
+            raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
+        offers = {
+            "--hosting": self.hosting,
+            "--oracle": self.oracle.oracle,
+            "--native": options.native.get("native"),
+        }
+        for flag, is_offered in offers.items():
+            if is_offered:
+                raise BadArgument(f"{flag} needs a bonded miner: remove it or --no-bond")
+
+
+@command(
+    app,
+    examples=[
+        "noria mine",
+        "noria mine --ask-price '0.002 gwei' --cores 4 --dir ./my-miner",
+        "noria mine --enclave --no-bond",
+        "noria mine --oracle",
+        "noria mine --native-for 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
+        "noria mine --network ./network-folder",
+        "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
+    ],
+)
+def mine(
+    *,
+    terms: TermOptions,
     folder: Annotated[
         Path, typer.Option("--dir", help="Folder for the miner's keys and node data; created if missing.")
     ] = DEFAULT_FOLDER,
@@ -146,30 +192,9 @@ def mine(
 
     **Keep the folder private.** It contains the keys and their password, which together control your funds.
     """
-    options = MiningOptions(
-        ask=None if ask is None else amount_option(ask, "--ask-price"),
-        capacity=None if capacity is None else parse_fuel(capacity, "--capacity", CAPACITY_MAX),
-        cores=usable_cores(cores),
-        bond=None if bond is None else amount_option(bond, "--bond"),
-        enclave=bool(enclave.enclave),
-        pccs=enclave.pccs,
-        register_enclave=enclave.register_enclave is not False,
-        no_bond=no_bond,
-        oracle=oracle.settings(),
-        native=native.settings(folder),
-    )
-    check_enclave_options(
-        enclave=options.enclave, pccs=options.pccs, registers=options.register_enclave, has_bond=not no_bond
-    )
+    options = terms.parse(folder)
     check_start_options(checkpoint, full)
-    if no_bond and (bond is not None or capacity is not None):
-        raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
-    if no_bond and (oracle.oracle or hosting):
-        raise BadArgument(
-            f"--{'hosting' if hosting else 'oracle'} needs a bonded miner: remove it or --no-bond"
-        )
-    if no_bond and options.native.get("native"):
-        raise BadArgument("--native needs a bonded miner: remove it or --no-bond")
+    terms.check_bond(options)
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     local = Path(network) if network is not None and has_network(Path(network)) else None
@@ -179,29 +204,20 @@ def mine(
         spec, peers = chain_files(network)
         bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
     relays = relay_settings(relay)
-    reporter = EventReporter(as_json=json_output)
+    reporter = EventReporter(partial(print_event, as_json=json_output))
     with MineFolder(folder) as home:
         target = find_target(home, local, spec, bootstrap)
         notify_if_simulated(target.chain.simulated_enclaves)
         if options.enclave and not target.chain.simulated_enclaves:
-            _check_machine(options.cores, is_local=target.local is not None)
+            check_enclave_machine(options.cores, is_local=target.local is not None)
         identity = home.identity()
         from noria.operate.miner.node import MinerNode, node_config
 
         config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
-        config = replace(config, checkpoint=checkpoint, full=bool(full), jury=jury is not False)
-        config = replace(config, rpc_host=rpc_host, mdns=mdns, hosting=bool(hosting), **relays)
+        config = replace(config, checkpoint=checkpoint, full=bool(full), jury=terms.jury is not False)
+        config = replace(config, rpc_host=rpc_host, mdns=mdns, hosting=bool(terms.hosting), **relays)
         _print_banner(home, target, identity, reporter)
         MinerNode(home, target, identity, options, config, reporter, summary_seconds).run()
-
-
-def _check_machine(cores: int, *, is_local: bool) -> None:
-    """Fail before the folder is bound to a chain if this machine cannot run an enclave."""
-    try:
-        plan_launch(cores)
-    except EnclaveUnavailable as error:
-        simulate = "; to simulate one, create the network with `noria network up --enclaves`"
-        raise OperationError(f"{error}{simulate if is_local else ''}") from None
 
 
 def _print_banner(

@@ -2,80 +2,127 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
+from typing import Annotated, Any
 
 import typer
 
-from noria.bindings.access import ChainAccessError
-from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.calls import update_call, wake_call
-from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.cli.mining import seat
-from noria.cli.mining.account import DirOption, OwnRpcOption
-from noria.cli.mining.enclave import notify_if_simulated
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
+from noria.cli.network.output import note, printer
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import private_key_of
-from noria.cli.shared.node_access import NodeOption, RpcOption, address_option, amount_option, rpc_url
-from noria.cli.shared.output import warn
+from noria.cli.shared.node_access import (
+    NodeOption,
+    RpcOption,
+    address_option,
+    amount_option,
+    connected,
+    rpc_url,
+)
+from noria.cli.shared.node_options import load_settings
+from noria.cli.shared.output import Output, json_text
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
-from noria.client.providers.endpoint import Endpoint, RpcRefused
-from noria.client.providers.rpc_access import RpcAccess
-from noria.execution.accounts import Keystore
-from noria.execution.contract import Consensus
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
-from noria.operate.miner.ask_price import price_warning, read_market_prices
+from noria.operate.miner.accounts import folder_secret
 from noria.operate.miner.folder import (
-    ACCOUNT,
+    NODE,
     chosen_folder,
-    known_folders,
     own_node,
     read_account,
     running_url,
     sole_folder,
 )
-from noria.operate.miner.hosting import leave_app
-from noria.operate.miner.leaving import leave_registry, pay_out, send_command, why_bound
-from noria.operate.miner.options import CAPACITY_MAX
-from noria.operate.miner.registration import register_call, send_to_registry, unbond_call
-from noria.operate.miner.resume import resume
+from noria.operate.miner.leaving import (
+    RegistryExit,
+    describe_payout,
+    leave_registry,
+    send_command,
+)
+from noria.operate.miner.options import CAPACITY_MAX, usable_cores
+from noria.operate.miner.registration import register_call, unbond_call
+from noria.operate.miner.registry_client import RegistryClient
+from noria.operate.miner.resume import end_pause, restore_terms
+from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of, short_amount
-from noria.primitives.hexes import parse_data
+from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
-from noria.primitives.types import Address, Hash32
+from noria.primitives.types import Address
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
-app.command(epilog=examples("noria miner resume", "noria miner resume --config node.toml"))(resume)
-app.command("leave-app", epilog=examples("noria miner leave-app notes"))(leave_app)
-NO_METHOD: Final = -32601
-"""The answer of `noria dev` to the RPC methods of a node with consensus."""
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 
 
-@app.command("key", epilog=examples("noria miner key miner.key.json --password-file password"))
+@command(app, examples=["noria miner resume", "noria miner resume --config node.toml"])
+async def resume(
+    folder: DirOption = None,
+    config: ConfigOption = None,
+    node: NodeOption = None,
+    top_up: Annotated[
+        bool, typer.Option(help="Refill the bond from the miner's account, to 2 % above the minimum.")
+    ] = True,
+    json_output: JsonOption = False,
+) -> Output:
+    """Let a paused miner take work again.
+
+    A miner pauses after a conviction, or if two runs of one unit differ. Test the machine's memory first:
+    each further invalid result can cost bond.
+    """
+    account = miner_account(folder, config)
+    settings = None if config is None else load_settings(config, {})[0]
+    data_dir = chosen_folder(folder) / NODE if settings is None else settings.data_dir
+    cores = usable_cores(0 if settings is None else settings.job_workers)
+    added = 0
+    if top_up:
+        async with connected(node, pays=True) as access:
+            added = await restore_terms(access, account, data_dir, cores, printer(json_output))
+    was_paused = end_pause(data_dir)
+    text = "this miner is no longer paused" if was_paused else "this miner was not paused"
+    return Output(text, {"was_paused": was_paused, "added_wei": str(added)})
+
+
+@command(app, "leave-app", examples=["noria miner leave-app notes"])
+async def leave_app(
+    name: Annotated[str, typer.Argument(help="The application, as `noria miner status` lists it.")],
+    folder: DirOption = None,
+    config: ConfigOption = None,
+    node: NodeOption = None,
+) -> Output:
+    """Stop hosting one application, for ever.
+
+    The other hosts replace this one. The node deletes its copy once the successor has joined, or after seven
+    days.
+    """
+    from noria.operate.miner.hosting import stop_hosting
+
+    account = miner_account(folder, config)
+    async with connected(node, pays=True) as access:
+        await stop_hosting(access, account, name)
+    return Output(
+        f"this miner no longer hosts {name}, and will not be drawn for it again",
+        {"name": name, "miner": checksum_address(account.address)},
+    )
+
+
+@command(app, "key", examples=["noria miner key miner.key.json --password-file password"])
 def key(
     file: Annotated[Path, typer.Argument(help="Key file to create (EIP-2335).")],
     password_file: PasswordFileOption = None,
-) -> None:
+) -> Output:
     """Create an encrypted BLS key file and print the public key."""
     made = BlsSecretKey.generate()
     write_keystore(file, made, read_password(password_file, "Password for the new key file", confirm=True))
-    print("0x" + made.public_key.hex())
+    return Output(format_data(made.public_key), {"public_key": made.public_key, "file": str(file)})
 
 
-@app.command(
+@command(
+    app,
     "register",
-    epilog=examples("noria miner register --from 0x… --miner-keystore miner.key.json --bond '4000 NOR'"),
+    examples=["noria miner register --from 0x… --miner-keystore miner.key.json --bond '4000 NOR'"],
 )
 def register(
     sender: FromOption,
@@ -102,6 +149,7 @@ def register(
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
 ) -> None:
     """Register a miner and deposit its bond.
 
@@ -109,21 +157,23 @@ def register(
     """
     bls = read_keystore(miner_keystore, read_password(miner_password_file, f"Password for {miner_keystore}"))
     rpc = rpc_url(rpc, is_own=peer_id is None, pays=True)
-    node = Endpoint(rpc)
-    root, own_peer = _identity(node)
+    registry = RegistryClient(rpc, printer())
+    root, own_peer = registry.identity()
     account = address_option(sender, "--from")
     if not (name := peer_id or own_peer):
         raise BadArgument(f"the node at {rpc} has no peer id: pass --peer-id")
-    ask = _ask(rpc, read_floor_price) if ask_price is None else amount_option(ask_price, "--ask-price")
+    ask = registry.floor_price() if ask_price is None else amount_option(ask_price, "--ask-price")
     data = register_call(root, account, bls, name, capacity, ask)
-    _send(rpc, account, data, amount_option(bond, "--bond"), keystore, password_file)
-    print(json.dumps(_status(node, account), indent=2))
-    _compare_price(rpc, account)
+    wei = amount_option(bond, "--bond")
+    registry.send(_unlock(account, keystore, password_file), data, wei)
+    _print_json(registry.registration(account))
+    registry.compare_price(account)
 
 
-@app.command(
+@command(
+    app,
     "update",
-    epilog=examples("noria miner update --from 0x… --ask-price '0.002 gwei'"),
+    examples=["noria miner update --from 0x… --ask-price '0.002 gwei'"],
 )
 def update(
     sender: FromOption,
@@ -136,6 +186,7 @@ def update(
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
 ) -> None:
     """Change a miner's price, capacity or peer id.
 
@@ -143,10 +194,9 @@ def update(
     """
     if ask_price is None and capacity is None and peer_id is None:
         raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
-    rpc = rpc_url(rpc, pays=True)
-    node = Endpoint(rpc)
+    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
     account = address_option(sender, "--from")
-    terms = _ask(rpc, read_miner_terms, account)
+    terms = registry.terms(account)
     if terms is None:
         raise OperationError(f"{sender} is not registered as a miner: run `noria miner register`")
     data = update_call(
@@ -154,14 +204,15 @@ def update(
         terms.capacity if capacity is None else capacity,
         terms.ask_price if ask_price is None else amount_option(ask_price, "--ask-price"),
     )
-    _send(rpc, account, data, 0, keystore, password_file)
-    print(json.dumps(_status(node, account), indent=2))
-    _compare_price(rpc, account)
+    registry.send(_unlock(account, keystore, password_file), data)
+    _print_json(registry.registration(account))
+    registry.compare_price(account)
 
 
-@app.command(
+@command(
+    app,
     "unbond",
-    epilog=examples("noria miner unbond --from 0x… --all", "noria miner unbond --from 0x… --amount '10 NOR'"),
+    examples=["noria miner unbond --from 0x… --all", "noria miner unbond --from 0x… --amount '10 NOR'"],
 )
 def unbond(
     sender: FromOption,
@@ -170,6 +221,7 @@ def unbond(
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
 ) -> None:
     """Start unbonding some or all of a miner's bond.
 
@@ -177,59 +229,55 @@ def unbond(
     """
     if (amount is None) != everything:
         raise BadArgument("pass exactly one of --amount AMOUNT and --all")
-    rpc = rpc_url(rpc, pays=True)
-    node = Endpoint(rpc)
+    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
     account = address_option(sender, "--from")
-    found = _status(node, account)
+    found = registry.registration(account)
     if found is None:
         raise OperationError(f"{sender} is not registered as a miner: it has no bond to withdraw")
     wei = int(found["bondWei"]) if amount is None else amount_option(amount, "--amount")
-    _send(rpc, account, unbond_call(wei), 0, keystore, password_file)
-    print(json.dumps(_status(node, account), indent=2), flush=True)
-    # The command has already succeeded, so this advice must not fail it.
-    with suppress(ChainAccessError):
-        typer.echo(_ask(rpc, why_bound, account), err=True)
+    registry.send(_unlock(account, keystore, password_file), unbond_call(wei))
+    _print_json(registry.registration(account))
+    registry.report_unbonding(account)
 
 
-@app.command("withdraw", epilog=examples("noria miner withdraw --from 0x…"))
+@command(app, "withdraw", examples=["noria miner withdraw --from 0x…"])
 def withdraw(
     sender: FromOption,
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
-) -> None:
+) -> Output:
     """Withdraw funds whose unbonding period has ended."""
-    rpc = rpc_url(rpc, pays=True)
+    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
     account = address_option(sender, "--from")
-    try:
-        print(_ask(rpc, pay_out, _unlock(account, keystore, password_file)))
-    except ChainAccessError as error:
-        if "still bound" not in str(error):
-            raise
-        raise OperationError(f"the bond is still bound: {_ask(rpc, why_bound, account)}") from None
+    paid = registry.withdraw(_unlock(account, keystore, password_file))
+    return Output(
+        describe_payout(paid, account), {"address": checksum_address(account), "paid_wei": str(paid)}
+    )
 
 
-@app.command("wake", epilog=examples("noria miner wake --from 0x…"))
+@command(app, "wake", examples=["noria miner wake --from 0x…"])
 def wake(
     sender: FromOption,
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
-) -> None:
+) -> Output:
     """Reactivate an inactive miner. A node with the miner's account key does this by itself."""
-    rpc = rpc_url(rpc, pays=True)
+    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
     account = address_option(sender, "--from")
-    _send(rpc, account, wake_call(), 0, keystore, password_file)
-    print(f"{sender} is active")
+    registry.send(_unlock(account, keystore, password_file), wake_call())
+    return Output(f"{sender} is active", {"address": checksum_address(account), "active": True})
 
 
-@app.command(
+@command(
+    app,
     "status",
-    epilog=examples(
+    examples=[
         "noria miner status 0x…",
         "noria miner status --dir ./my-miner",
         "noria miner status --node http://127.0.0.1:8545",
-    ),
+    ],
 )
 def status(
     address: Annotated[
@@ -238,57 +286,43 @@ def status(
     ] = None,
     rpc: RpcOption = None,
     folder: DirOption = None,
+    json_output: JsonOption = False,
 ) -> None:
     """Show a miner's registration.
 
     If the node runs this miner, the output also includes its activity.
     """
     rpc = running_url(folder) if folder and rpc is None else rpc_url(rpc, is_own=address is None)
-    node = Endpoint(rpc)
-    at = node.call("noria_status")
-    own = at.get("miner")
-    if address is None and own is None:
+    registry = RegistryClient(rpc, printer())
+    own = registry.own_activity()
+    if own is not None:
+        address = address or own["address"]
+    if address is None:
         raise BadArgument("this node runs no miner: pass the miner's address")
-    account = address_option(address or own["address"], "ADDRESS")
-    found = _status(node, account)
-    _notify(node)
-    if registered := _ask(rpc, _registered_enclave, account):
-        found = (found or {"address": f"0x{account.hex()}", "bondWei": "0"}) | {"enclave": registered}
-    if found is None:
-        raise OperationError(f"0x{account.hex()} is not registered as a miner: run `noria miner register`")
-    if own is not None and bytes.fromhex(own["address"][2:]) == account:
-        found["node"] = own | {
-            name: at[name] for name in ("enclave", "jury", "hosting", "paused") if at.get(name)
-        }
-    print(json.dumps(found, indent=2))
-    _compare_price(rpc, account)
+    account = address_option(address, "ADDRESS")
+    found = registry.status(account)
+    if own is not None and parse_data(own["address"]) == account:
+        found["node"] = own
+    _print_json(found)
+    registry.compare_price(account)
 
 
-@app.command(
-    "earnings", epilog=examples("noria miner earnings", "noria miner earnings --dir ./my-miner --json")
-)
+@command(app, "earnings", examples=["noria miner earnings", "noria miner earnings --dir ./my-miner --json"])
 def earnings(
     folder: DirOption = None,
     rpc: OwnRpcOption = None,
     jobs: Annotated[int, typer.Option(min=0, max=1000, help="Number of recent jobs to list.")] = 20,
     json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Show a miner's total earnings and its recent jobs."""
-    url = rpc or running_url(chosen_folder(folder))
-    node = Endpoint(url)
-    found = node.call("noria_earnings", jobs)
-    if found is None:
-        raise OperationError(f"the node at {url} runs no jobs: start it with --miner-account-keystore")
-    _notify(node)
-    if json_output:
-        print(json.dumps(found, indent=2))
-        return
-    miner = Address(parse_data(node.call("noria_market")["miner"]))
-    _print_earnings(found, has_bond=_ask(url, read_miner_terms, miner) is not None)
+    registry = RegistryClient(rpc or running_url(chosen_folder(folder)), printer())
+    found = registry.own_earnings(jobs)
+    text = "" if json_output else describe_earnings(found, has_bond=registry.own_terms() is not None)
+    return Output(text, found, indent=2)
 
 
-@app.command("exit", epilog=examples("noria miner exit", "noria miner exit --dir ./my-miner"))
-def leave(
+@command(app, "exit", examples=["noria miner exit", "noria miner exit --dir ./my-miner"])
+async def leave(
     folder: DirOption = None,
     node: NodeOption = None,
     json_output: JsonOption = False,
@@ -301,132 +335,67 @@ def leave(
     The miner gets no new work and produces no more blocks. Keep it running until its earnings are paid.
     """
     folder = sole_folder(folder)
-    answer = asyncio.run(leave_registry(node or own_node(folder), read_account(folder)))
-    if json_output:
-        print(json.dumps(answer))
-        return
-    print(answer["text"], flush=True)
-    if answer.get("paid_out"):
-        sending = send_command(folder, answer["address"])
-        typer.echo(f"before you delete {folder}, move the money: {sending}", err=True)
+    node = node or own_node(folder)
+    account = read_account(folder)
+    async with connected(node, pays=True) as access:
+        left = await leave_registry(access, account, printer())
+    address = checksum_address(account.address)
+    Output(left.text, {"address": address, **_exit_fields(left), "text": left.text}).print(
+        as_json=json_output
+    )
+    if left.is_paid_out and not json_output:
+        note(f"before you delete {folder}, move the money: {send_command(folder, address)}")
 
 
-# ---------------------------------------------------------------- helpers
-
-
-def _notify(node: Endpoint) -> None:
-    notify_if_simulated(bool(node.call("noria_parameters").get("simulatedEnclaves")))
-
-
-def _ask(
-    rpc: str,
-    action: Callable[Concatenate[RpcAccess, _P], Awaitable[_T]],
-    *values: _P.args,
-    **named: _P.kwargs,
-) -> _T:
-    """Connect to a node for one action."""
-
-    async def run() -> _T:
-        async with RpcAccess(rpc) as access:
-            return await action(access, *values, **named)
-
-    return asyncio.run(run())
-
-
-async def _registered_enclave(access: RpcAccess, miner: Address) -> dict[str, Any] | None:
-    entry = await read_enclave(access, miner)
-    if entry is None:
-        return None
+def _exit_fields(left: RegistryExit) -> dict[str, object]:
+    if left.bond is None:
+        return {"retired": True}
+    wait = {} if left.is_paid_out else {"seconds": left.wait_seconds}
     return {
-        "signer": f"0x{entry.signer.hex()}",
-        "code": f"0x{entry.code.hex()}",
-        "platform": f"0x{entry.platform.hex()}",
-        "askPriceWei": str(entry.ask_price),
-        "until": entry.until,
+        "unbonding_wei": str(left.bond.unbonding),
+        "free_epoch": left.bond.free_epoch,
+        "paid_out": left.is_paid_out,
+        **wait,
     }
 
 
-def _print_earnings(found: dict[str, Any], *, has_bond: bool) -> None:
+def _print_json(registration: dict[str, Any] | None) -> None:
+    """Print a registration, which is JSON with and without ``--json``."""
+    print(json_text(registration, indent=2), flush=True)
+
+
+def describe_earnings(found: dict[str, Any], *, has_bond: bool) -> str:
+    """Return a miner's recent jobs and totals, from the answer of ``noria_earnings``."""
+
     def nor(row: dict[str, Any], name: str) -> str:
         return short_amount(int(row[name]))
 
+    lines = []
     totals = found["totals"]
     if found["jobs"]:
-        print(
+        lines.append(
             f"{'job':>7} {'assignment':>10}  {'state':<8} {'units':>9} {'fuel':>18} {'earned':>16} "
             f"{'paid':>16}"
         )
     for row in found["jobs"]:
-        print(
+        lines.append(
             f"{row['job']:>7} {row['k']:>10}  {row['state']:<8} {row['receipts']:>9,} {row['fuel']:>18,} "
             f"{nor(row, 'earnedWei'):>16} {nor(row, 'paidWei'):>16}"
         )
     credit = f"; {totals['creditedWeight']:,} fuel credited for the block lottery" if has_bond else ""
-    print(
+    lines.append(
         f"{count_of(totals['jobs'], 'job')}, {totals['fuel']:,} fuel: {nor(totals, 'earnedWei')} earned, "
         f"{nor(totals, 'paidWei')} paid, {nor(totals, 'gasWei')} spent on gas{credit}"
     )
     if int(totals.get("hostingWei", 0)):
-        print(f"hosting: {nor(totals, 'hostingWei')} collected, after the protocol fee and before gas")
-
-
-def _compare_price(rpc: str, miner: Address) -> None:
-    """Warn on standard error if a miner's price is too high to get work."""
-    # The command has already succeeded, so this advisory check must not fail it.
-    with suppress(ChainAccessError):
-        terms = _ask(rpc, read_miner_terms, miner)
-        if terms and (text := price_warning(terms.ask_price, _ask(rpc, read_market_prices, miner))):
-            warn(text)
-
-
-def _status(node: Endpoint, account: Address) -> dict[str, Any] | None:
-    try:
-        found = node.call("noria_miner", "0x" + account.hex())
-    except RpcRefused as error:
-        if error.code != NO_METHOD:
-            raise
-        terms = _ask(node.url, read_miner_terms, account)
-        found = terms and {"address": f"0x{account.hex()}", "bondWei": str(terms.bond)}
-    return found if isinstance(found, dict) else None
-
-
-def _identity(node: Endpoint) -> tuple[Hash32, str]:
-    """Return the genesis root for a proof of possession, and the node's peer id if it has one."""
-    try:
-        status = node.call("noria_status")
-    except RpcRefused as error:
-        if error.code != NO_METHOD:
-            raise
-        call = {"to": f"0x{Consensus.address.hex()}", "data": f"0x{Consensus.encode('genesis_root').hex()}"}
-        return _hash(node.call("eth_call", call, "pending")), ""
-    return _hash(status.get("genesisRoot")), str(status.get("peerId", ""))
-
-
-def _send(
-    rpc: str, account: Address, data: bytes, wei: int, keystore: Path | None, password_file: Path | None
-) -> None:
-    _ask(rpc, send_to_registry, _unlock(account, keystore, password_file), data, wei)
+        lines.append(f"hosting: {nor(totals, 'hostingWei')} collected, after the protocol fee and before gas")
+    return "\n".join(lines)
 
 
 def _unlock(account: Address, keystore: Path | None, password_file: Path | None) -> PrivateKey:
-    secret = private_key_of(account, None, keystore, password_file) or _folder_secret(account)
+    secret = private_key_of(account, None, keystore, password_file) or folder_secret(account)
     if secret is None:
         raise OperationError(
             f"0x{account.hex()} is not in the keystore: run `noria account import`, or pass --keystore FOLDER"
         )
     return PrivateKey(secret)
-
-
-def _folder_secret(account: Address) -> bytes | None:
-    """Return an account's key from the folder of one of this machine's miners."""
-    for folder in known_folders():
-        if [stored.address for stored in Keystore(folder / ACCOUNT).list()[:1]] == [account]:
-            return read_account(folder).secret
-    return None
-
-
-def _hash(value: object) -> Hash32:
-    found = parse_data(str(value))
-    if len(found) != 32:
-        raise OperationError(f"the node's genesis root {value!r:.80} is not a 32-byte hash")
-    return Hash32(found)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +15,7 @@ from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
 from noria.node.config import JOB_STORAGE_MB_MAX
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import BadArgument, bad_argument
+from noria.primitives.errors import BadArgument
 
 WARNING: Final = (
     "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "
@@ -78,7 +77,9 @@ class NativeOptions:
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
             return dict(saved or {}) if self.native is None else {"native": False, **given}
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
-        _try_jail(settings, keys.absolute())
+        from noria.operate.miner.machine import try_jail
+
+        try_jail(settings, keys.absolute())
         warn(WARNING)
         return settings
 
@@ -87,11 +88,3 @@ def _interpreter(name: str) -> str:
     if (found := shutil.which(Path(name).expanduser())) is None:
         raise BadArgument(f"--native-python {name!r:.80} is not a program: give a path like /usr/bin/python3")
     return str(Path(found).absolute())
-
-
-def _try_jail(settings: Mapping[str, Any], keys: Path) -> None:
-    from noria.native.machine import Machine, MachineSettings
-
-    paths, pythons = (tuple(map(Path, settings.get(name, ()))) for name in ("native_paths", "native_pythons"))
-    with tempfile.TemporaryDirectory(prefix="noria-") as folder, bad_argument(ValueError):
-        Machine(MachineSettings(Path(folder), 1, 1 << 30, 1 << 30, paths, pythons, (keys,)), None).close()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,9 +9,8 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from noria.node.errors import InvalidConfiguration
-from noria.node.services.oracle_settings import fetch_settings
-from noria.primitives.errors import BadArgument, bad_argument
+from noria.operate.miner.settings import with_environment
+from noria.primitives.errors import BadArgument
 
 _option: Final = partial(typer.Option, rich_help_panel="Oracle")
 
@@ -79,24 +76,3 @@ class OracleOptions:
                 "oracle_proxy": self.oracle_proxy,
             }
         )
-
-
-def with_environment(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Add ``NORIA_ORACLE_DENY`` to a reporter's settings, and ``NORIA_ORACLE_PROXY`` if they name no proxy.
-
-    The variables for hosts and roots stay out: they lift rules, and may be meant for `noria oracle try`.
-
-    Raises
-    ------
-    BadArgument
-        If a value is invalid.
-    """
-    if not settings.get("oracle"):
-        return dict(settings)
-
-    listed = filter(None, map(str.strip, os.environ.get("NORIA_ORACLE_DENY", "").split(",")))
-    deny = list(dict.fromkeys([*settings.get("oracle_deny", ()), *listed]))
-    proxy = settings.get("oracle_proxy") or os.environ.get("NORIA_ORACLE_PROXY") or None
-    with bad_argument(InvalidConfiguration):
-        fetch_settings(settings.get("oracle_hosts", ()), settings.get("oracle_roots"), deny, proxy)
-    return {**settings, "oracle_deny": deny, "oracle_proxy": proxy}

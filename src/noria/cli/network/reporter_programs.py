@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.programs.science import install_science
 from noria.primitives.types import Hash32
 from noria.work.runtimes import SCIENCE, pinned, stderr_progress
@@ -39,10 +36,3 @@ def install_programs(names: list[str] | None) -> tuple[Hash32, ...] | None:
             with stderr_progress() as progress:
                 programs.add(resolve_model(name, ModelStore(), progress=progress).program_id)
     return tuple(sorted(programs))
-
-
-def with_programs(file: Path, programs: tuple[Hash32, ...] | None) -> ChainSpec | None:
-    """Return a stored specification with this list, or None if nothing changes."""
-    if programs is None or (spec := ChainSpec.load(file, is_stored=True)).reporter_programs == programs:
-        return None
-    return replace(spec, reporter_programs=programs)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 import signal
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from noria.cli.network.folder import DEFAULT_FOLDER
+from noria.cli.network.output import printer
 from noria.cli.network.upgrade.commands import chain_app
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_access import RpcVariableOption, rpc_url
+from noria.cli.shared.output import Output
+from noria.cli.shared.render import fields
 from noria.client.providers.endpoint import Endpoint
 from noria.light.checkpoints import format_checkpoint, parse_checkpoint
 from noria.light.errors import LightError
@@ -24,23 +27,19 @@ from noria.primitives.errors import BadArgument, OperationError
 
 if TYPE_CHECKING:
     from noria.node.storage.verify import Verified
+    from noria.operate.network.verification import Verification
 
 app = typer.Typer(help="Verify, compact or upgrade a chain, or print its checkpoint.", no_args_is_help=True)
 app.add_typer(chain_app)
-EXAMPLES: Final = examples(
-    "noria chain verify --data-dir ./node", "noria chain verify --dir ./noria-network --block 12"
-)
-COMPACT_EXAMPLES: Final = examples(
-    "noria chain compact --data-dir ./node", "noria chain compact --data-dir ./node --keep-blocks-days 20"
-)
-CHECKPOINT_EXAMPLES: Final = examples(
-    "noria chain checkpoint", "noria chain checkpoint --node http://192.0.2.1:8545"
-)
 PROGRESS_SECONDS: Final = 2.0
 
 
-@app.command("verify", epilog=EXAMPLES)
-def verify(
+@command(
+    app,
+    "verify",
+    examples=["noria chain verify --data-dir ./node", "noria chain verify --dir ./noria-network --block 12"],
+)
+async def verify(
     block: Annotated[
         int | None,
         typer.Option(min=1, help="Stop at this height and re-execute only this block's certificate."),
@@ -56,7 +55,7 @@ def verify(
         Path | None,
         typer.Option(help="Folder that contains the chain's pinned programs."),
     ] = None,
-) -> None:
+) -> Output:
     """Replay a stored chain from genesis and verify it.
 
     Checks every root and signature, and re-executes the unit in each block's work certificate.
@@ -64,10 +63,21 @@ def verify(
     if data_dir is not None and folder is not None:
         raise BadArgument("--data-dir and --dir cannot be combined: pass only one")
     configure_logging("error")
-    asyncio.run(_verify(data_dir or _first_node(folder), block, [programs] if programs else []))
+    data_dir = data_dir or _first_node(folder)
+    from noria.operate.network.verification import verify_stored
+
+    totals = await verify_stored(data_dir, block, [programs] if programs else [], printer())
+    return verification_output(totals, with_block=block is not None)
 
 
-@app.command("compact", epilog=COMPACT_EXAMPLES)
+@command(
+    app,
+    "compact",
+    examples=[
+        "noria chain compact --data-dir ./node",
+        "noria chain compact --data-dir ./node --keep-blocks-days 20",
+    ],
+)
 def compact(
     data_dir: Annotated[Path, typer.Option(help="Data folder of a stopped node.")],
     keep_blocks_days: Annotated[
@@ -76,7 +86,7 @@ def compact(
     archive: Annotated[
         bool, typer.Option("--archive", help="Delete nothing; only shrink the files.")
     ] = False,
-) -> None:
+) -> Output:
     """Delete a stopped node's old states and shrink its files.
 
     Afterwards the node prunes by its own settings, and versions without pruning refuse the folder. It is safe
@@ -92,33 +102,29 @@ def compact(
             f"--keep-blocks-days is {keep_blocks_days}: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX},"
             " or 0 to keep all blocks"
         )
-    last_stage = ""
-    last_report = 0.0
-
-    def progress(stage: str, done: int, total: int) -> None:
-        nonlocal last_stage, last_report
-        if stage != last_stage or time.monotonic() - last_report > PROGRESS_SECONDS:
-            typer.echo(f"{stage}: {100 * done // total} %" if stage == last_stage else stage, err=True)
-            last_stage = stage
-            last_report = time.monotonic()
-
     # Python's handler would wait for the end of a copy. Every stage survives the death of the process.
     handler = signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
-        result = compact_chain(data_dir, None if archive else Retention(keep_blocks_days), progress)
+        result = compact_chain(data_dir, None if archive else Retention(keep_blocks_days), _stage_printer())
     finally:
         signal.signal(signal.SIGINT, handler)
     kept = result.horizon
     states = f"the states from block {kept.first_state}" if kept.first_state > 1 else "all states"
     blocks = f"the blocks from {kept.first_block}" if kept.first_block > 1 else "all blocks"
-    print(
+    text = (
         f"compacted {data_dir} from {result.bytes_before / 2**20:,.1f} MiB to"
         f" {result.bytes_after / 2**20:,.1f} MiB; it holds {states} and {blocks}"
     )
+    sizes = {"bytes_before": result.bytes_before, "bytes_after": result.bytes_after}
+    return Output(text, {**sizes, "first_state": kept.first_state, "first_block": kept.first_block})
 
 
-@app.command("checkpoint", epilog=CHECKPOINT_EXAMPLES)
-def checkpoint(rpc: RpcVariableOption = None) -> None:
+@command(
+    app,
+    "checkpoint",
+    examples=["noria chain checkpoint", "noria chain checkpoint --node http://192.0.2.1:8545"],
+)
+def checkpoint(rpc: RpcVariableOption = None) -> Output:
     """Print the final checkpoint of a node that you trust, for `--checkpoint` on another machine."""
     node = Endpoint(rpc_url(rpc))
     try:
@@ -128,7 +134,8 @@ def checkpoint(rpc: RpcVariableOption = None) -> None:
         raise OperationError(
             f"{node.url} reports no final checkpoint: pass a full node with --node"
         ) from None
-    print(format_checkpoint(found))
+    text = format_checkpoint(found)
+    return Output(text, {"checkpoint": text, "epoch": found.epoch, "root": found.root})
 
 
 def _first_node(folder: Path | None) -> Path:
@@ -140,36 +147,44 @@ def _first_node(folder: Path | None) -> Path:
     return network.node_folder(network.nodes[0])
 
 
-async def _verify(data_dir: Path, block: int | None, programs: list[Path]) -> None:
-    from noria.node.storage.verify import NothingToVerify, verify_chain
+def _stage_printer() -> Callable[[str, int, int], None]:
+    """Return a callback that prints each stage of a compaction, and the progress of a long one."""
+    last_stage = ""
+    last_report = 0.0
 
-    begun = last_report = time.monotonic()
-    blocks = runs = fuel = certificates = paid = 0
-    last: Verified | None = None
-    async for found in verify_chain(data_dir, height=block, programs=programs):
-        last = found
-        blocks = blocks + 1
-        certificates += found.block.certificate is not None
-        paid += found.block.paid_batch is not None
-        if found.outcome is not None:
-            runs = runs + 1
-            fuel = fuel + found.outcome.fuel
-        if time.monotonic() - last_report > PROGRESS_SECONDS:
+    def progress(stage: str, done: int, total: int) -> None:
+        nonlocal last_stage, last_report
+        if stage != last_stage or time.monotonic() - last_report > PROGRESS_SECONDS:
+            typer.echo(f"{stage}: {100 * done // total} %" if stage == last_stage else stage, err=True)
+            last_stage = stage
             last_report = time.monotonic()
-            typer.echo(f"block {found.stored.height}, slot {found.stored.slot}", err=True)
-    if last is None:
-        raise NothingToVerify(f"{data_dir} contains only the genesis block: there is nothing to verify yet")
-    if block is not None:
-        print(_describe(last))
-    print(
-        f"{blocks} blocks from genesis to height {last.stored.height} are valid:"
+
+    return progress
+
+
+def verification_output(totals: Verification, *, with_block: bool) -> Output:
+    """Describe a replay, and on request its last block."""
+    last = totals.last.stored
+    text = (
+        f"{totals.blocks} blocks from genesis to height {last.height} are valid:"
         " roots, signatures, proofs, votes\n"
-        f"{certificates} of them carry a certificate; {runs} certificates were re-executed"
-        f" ({fuel:,} fuel) and match their receipts\n"
-        f"{paid} name paid work that nodes cannot repeat,"
-        f" and {blocks - certificates - paid} were won by grant\n"
-        f"finished in {time.monotonic() - begun:.1f} s"
+        f"{totals.certificates} of them carry a certificate; {totals.runs} certificates were re-executed"
+        f" ({totals.fuel:,} fuel) and match their receipts\n"
+        f"{totals.paid} name paid work that nodes cannot repeat, and {totals.grants} were won by grant\n"
+        f"finished in {totals.seconds:.1f} s"
     )
+    values = {
+        "height": last.height,
+        "root": last.root,
+        "blocks": totals.blocks,
+        "certificates": totals.certificates,
+        "re_executed": totals.runs,
+        "fuel": totals.fuel,
+        "paid_work": totals.paid,
+        "grants": totals.grants,
+        "seconds": totals.seconds,
+    }
+    return Output(f"{_describe(totals.last)}\n{text}" if with_block else text, values)
 
 
 def _describe(found: Verified) -> str:
@@ -210,4 +225,4 @@ def _describe(found: Verified) -> str:
             "receipt": f"{receipt.status.name.lower()}, {receipt.fuel:,} fuel",
             "re-executed": f"{len(outcome.output)} bytes of output, {outcome.fuel:,} fuel: identical",
         }
-    return "\n".join(f"{name:<13} {text}" for name, text in rows.items())
+    return fields(rows, width=13, gap=1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -13,8 +13,9 @@ from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.network.output import printer
 from noria.cli.node.gateway import GatewayOptions
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_options import (
     CheckpointOption,
     ConfigOption,
@@ -22,19 +23,21 @@ from noria.cli.shared.node_options import (
     FullOption,
     RelayOption,
     load_settings,
-    relay_settings,
 )
-from noria.cli.shared.option_groups import with_groups
 from noria.node.config import NodeConfig
+from noria.operate.miner.settings import relay_settings
 
-EXAMPLES: Final = examples(
-    "noria node --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400",
-    "noria node --config node.toml",
-    "noria node --data-dir ./node --rpc-port 0",
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria node --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400",
+        "noria node --config node.toml",
+        "noria node --data-dir ./node --rpc-port 0",
+    ],
 )
-
-
-@with_groups
 def node(
     *,
     config: ConfigOption = None,
@@ -161,4 +164,4 @@ def node(
     settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
     from noria.operate.servers.full_node import serve
 
-    serve(settings)
+    serve(settings, printer())

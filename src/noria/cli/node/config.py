@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import json
-from typing import Any, Final
+from typing import Any
 
+import msgspec
 import typer
 
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_options import ConfigOption, DataDirOption, load_settings
+from noria.cli.shared.output import Output
 
 app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)
-EXAMPLES: Final = examples("noria config show --config node.toml", "noria config show --json")
 
 
-@app.command("show", epilog=EXAMPLES)
-def show(
-    config: ConfigOption = None, data_dir: DataDirOption = None, json_output: JsonOption = False
-) -> None:
+@command(app, "show", examples=["noria config show --config node.toml", "noria config show --json"])
+def show(config: ConfigOption = None, data_dir: DataDirOption = None) -> Output:
     """Print every node setting with its value and its source."""
     _, settings = load_settings(config, {"data_dir": data_dir})
-    if json_output:
-        document = {each.name: {"value": each.value, "origin": each.origin} for each in settings}
-        print(json.dumps(document, indent=2, default=str))
-        return
-    for each in settings:
-        print(f"{each.name:<16} {_text(each.value):<40} {each.origin}")
+    text = "\n".join(f"{each.name:<16} {_text(each.value):<40} {each.origin}" for each in settings)
+    document = {each.name: {"value": each.value, "origin": each.origin} for each in settings}
+    return Output(text, msgspec.to_builtins(document, enc_hook=str), indent=2)
 
 
 def _text(value: Any) -> str:

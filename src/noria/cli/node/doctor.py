@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import msgspec
 import typer
 
 from noria.cli.shared.checks import print_checks
+from noria.cli.shared.command import command
 from noria.cli.shared.errors import EXIT_FAILURE
-from noria.cli.shared.help import examples
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.local_network import miner_url
 from noria.node.doctor import check_reachability, run_checks
 
-EXAMPLES: Final = examples("noria doctor", "noria doctor --data-dir ./chain --port 8545 --json")
+app = typer.Typer()
 
 
+@command(app, examples=["noria doctor", "noria doctor --data-dir ./chain --port 8545 --json"])
 def doctor(
     data_dir: Annotated[Path | None, typer.Option(help="Data folder to check.")] = None,
     host: Annotated[str, typer.Option(help="Listening address to check.")] = "127.0.0.1",

@@ -9,20 +9,21 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.errors import EXIT_FAILURE
-from noria.cli.shared.help import examples
 from noria.execution.state_tests import find_files, run_files
 from noria.primitives.errors import OperationError
 
 app = typer.Typer(help="Run the EVM without a chain.", no_args_is_help=True)
 
 
-@app.command(
+@command(
+    app,
     "statetest",
-    epilog=examples(
+    examples=[
         "noria evm statetest GeneralStateTests/stExample/add11.json",
         "noria evm statetest GeneralStateTests --fork Cancun --cores 4 > results.jsonl",
-    ),
+    ],
 )
 def statetest(
     paths: Annotated[
@@ -38,6 +39,7 @@ def statetest(
             "--cores", "--jobs", "-j", min=0, max=256, help="Worker processes; 0 means one per core."
         ),
     ] = 0,
+    json_output: JsonOption = False,
 ) -> None:
     """Run Ethereum state tests (GeneralStateTests).
 

@@ -2,38 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
-import signal
-from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.mining.events import print_event
+from noria.cli.shared.command import command
 from noria.cli.shared.node_options import ExternalOption
 from noria.client.providers.saved_network import load_network
-from noria.network.peers import PeerId
 from noria.node.config import NodeConfig
-from noria.node.discovery.own_relay import LIMITS, own_relay
+from noria.node.discovery.own_relay import LIMITS
 from noria.node.errors import InvalidSetting
 from noria.node.logs import configure_logging
-from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.events import EventReporter
+from noria.operate.servers.relay import serve_relay
 from noria.primitives.errors import BadArgument
-from noria.primitives.formatting import count_of
 
-EXAMPLES: Final = examples(
-    "noria relay --for 12D3KooW… --genesis 0x5c1e…",
-    "noria relay --for 12D3KooW… --external /ip4/192.0.2.1/tcp/30400",
-)
-REPORT_SECONDS: Final = 0.5
+app = typer.Typer()
 _PEER_ID: Final = "12D3KooW[1-9A-HJ-NP-Za-km-z]{44}"
 _WHERE: Final = "`noria doctor` on the miner's machine prints the whole command"
 
 
+@command(
+    app,
+    examples=[
+        "noria relay --for 12D3KooW… --genesis 0x5c1e…",
+        "noria relay --for 12D3KooW… --external /ip4/192.0.2.1/tcp/30400",
+    ],
+)
 def relay(
     miners: Annotated[
         list[str], typer.Option("--for", metavar="PEER", help="A miner's peer id. May be repeated.")
@@ -74,12 +71,7 @@ def relay(
     except InvalidSetting as error:
         raise BadArgument(error.for_flag()) from None
     configure_logging("warning")
-    home = NodeFolder(folder.expanduser())
-    home.lock()
-    try:
-        asyncio.run(_serve(home.seed(), root, peers, config))
-    finally:
-        home.release()
+    serve_relay(folder.expanduser(), root, peers, config, print_event)
 
 
 def _genesis_root(text: str | None) -> bytes:
@@ -90,22 +82,3 @@ def _genesis_root(text: str | None) -> bytes:
     if not (found := re.fullmatch("(?:0x)?([0-9a-f]{64})", text.strip().lower())):
         raise BadArgument(f"--genesis {text!r:.80} is not 64 hexadecimal digits: {_WHERE}")
     return bytes.fromhex(found[1])
-
-
-async def _serve(seed: bytes, root: bytes, miners: Sequence[str], config: NodeConfig) -> None:
-    stopped = asyncio.Event()
-    reporter = EventReporter(as_json=False)
-    peers = list(map(PeerId, miners))
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    async with own_relay(seed, root, peers, config.listen, config.external) as (transport, addresses):
-        if not addresses:
-            raise BadArgument("this machine has no address for --listen: check its network")
-        reporter.report("relay", f"start the miners with --relay {addresses[0]}")
-        while not stopped.is_set():
-            held = transport.statistics()["relay_reservations"]
-            reporter.wait("miners", f"relaying for {held} of {count_of(len(peers), 'miner')}")
-            with suppress(TimeoutError):
-                await asyncio.wait_for(stopped.wait(), REPORT_SECONDS)
-        circuits = count_of(transport.statistics()["circuits_relayed"], "circuit")
-        reporter.report("ended", f"stopped after {circuits}")

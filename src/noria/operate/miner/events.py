@@ -1,17 +1,14 @@
-"""The events that `noria mine` prints."""
+"""The events of a running miner."""
 
 from __future__ import annotations
 
-import json
-import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from noria.bindings.access import ChainAccessError
 from noria.primitives.addresses import checksum_address
-from noria.primitives.disk.storage_faults import is_disk_full
 from noria.primitives.formatting import count_of, per_core_hour, short_amount
 from noria.primitives.text import one_line
 from noria.primitives.types import Wei
@@ -22,42 +19,41 @@ if TYPE_CHECKING:
     from noria.oracle.panel.reporter import Reporter
 
 
-class EventReporter:
-    """Prints events to standard output, as text or as one JSON object per line."""
+WARNING_EVENT: Final = "warning"
 
-    def __init__(self, *, as_json: bool) -> None:
-        self._as_json = as_json
+
+class Event(NamedTuple):
+    """Something that has happened: its name, a line for people, and JSON values for programs."""
+
+    name: str
+    text: str
+    values: Mapping[str, Any]
+
+
+class EventReporter:
+    """Passes events to a callback."""
+
+    def __init__(self, on_event: Callable[[Event], None]) -> None:
+        self._on_event = on_event
         self._last_waiting_text = ""
 
     def report(self, event: str, text: str, **values: object) -> None:
-        """Print an event: its name and values in JSON mode, otherwise its text."""
-        if self._as_json:
-            _print(json.dumps({"event": event, "time": round(time.time(), 3), **values}), sys.stdout)
-        else:
-            _print(f"{time.strftime('%H:%M:%S')}  {one_line(text)}", sys.stdout)
+        """Report an event."""
+        self._on_event(Event(event, text, values))
 
     def wait(self, event: str, text: str, **values: object) -> None:
-        """Print a waiting event, unless it repeats the previous one."""
+        """Report a waiting event, unless it repeats the previous one."""
         if text != self._last_waiting_text:
             self._last_waiting_text = text
             self.report(event, text, **values)
 
     def warn(self, text: str) -> None:
-        """Print a warning to standard error."""
-        _print(f"warning: {one_line(text)}", sys.stderr)
-
-
-def _print(line: str, stream: TextIO) -> None:
-    """Print a line. The miner outlasts a full disk under its redirected output."""
-    try:
-        print(line, file=stream, flush=True)
-    except OSError as error:
-        if not is_disk_full(error):
-            raise
+        """Report a problem that does not stop the miner."""
+        self.report(WARNING_EVENT, text)
 
 
 class OracleEvents:
-    """Prints the changes of a reporter's state, and asks the faucet once for the bond of its seat."""
+    """Reports the changes of a reporter's state, and asks the faucet once for the bond of its seat."""
 
     def __init__(self, events: EventReporter, use_faucet: Callable[[Wei], Awaitable[bool]]) -> None:
         self._events = events
@@ -66,7 +62,7 @@ class OracleEvents:
         self._has_asked = False
 
     async def report(self, oracle: Reporter | None) -> None:
-        """Print what is new since the last call."""
+        """Report what is new since the last call."""
         if oracle is None:
             return
         if oracle.seat.missing and not self._has_asked:
@@ -85,6 +81,33 @@ class OracleEvents:
         self._last = status
 
 
+class CourtEvents:
+    """Reports the changes of a miner's jury duty and of its pause."""
+
+    def __init__(self, events: EventReporter) -> None:
+        self._events = events
+        self._totals = (0, "0")
+        self._problem = ""
+        self._notice: str | None = None
+
+    def report(self, jury: Mapping[str, Any] | None, notice: str | None) -> None:
+        """Report what is new since the last call."""
+        if notice != self._notice:
+            self._notice = notice
+            if notice:
+                self._events.report("paused", notice, reason=notice)
+            else:
+                self._events.report("resumed", "this miner takes work again")
+        if jury is None:
+            return
+        if (totals := (jury["answered"], jury["earnedWei"])) != self._totals:
+            self._events.report("jury", jury_line(jury), answered=totals[0], earned_wei=totals[1])
+        if jury["problem"] not in ("", self._problem):
+            self._events.warn(f"jury: {jury['problem']}")
+        self._totals = totals
+        self._problem = jury["problem"]
+
+
 class NativeEvents:
     """Tells the owner whose programs begin to run on the machine."""
 
@@ -93,7 +116,7 @@ class NativeEvents:
         self._known: set[int] = set()
 
     def report(self, assignments: Iterable[Assignment]) -> None:
-        """Print the native jobs whose requesters have connected since the last call."""
+        """Report the native jobs whose requesters have connected since the last call."""
         jobs = {each.record.job: each for each in assignments if each.is_native and each.peer is not None}
         for job in sorted(jobs.keys() - self._known):
             requester = checksum_address(jobs[job].job.requester)
@@ -122,6 +145,20 @@ class MinerSnapshot:
     votes: int
 
 
+def jury_line(status: Mapping[str, Any]) -> str:
+    """Describe a juror from its status in the RPC."""
+    earned = short_amount(int(status["earnedWei"]))
+    return f"jury: {count_of(status['answered'], 'unit')} answered, {earned} earned"
+
+
+def court_lines(jury: Mapping[str, Any] | None, notice: str | None) -> list[str]:
+    """Describe a local network's miner, if it has had dealings with the court."""
+    lines = [f"{notice} with this node's --config"] if notice else []
+    if jury and (jury["answered"] or jury["problem"]):
+        lines.append("; ".join(filter(None, [jury_line(jury), jury["problem"]])))
+    return [one_line(line) for line in lines]
+
+
 def enclave_line(status: Mapping[str, Any], registered_until: int | None) -> str:
     """Describe an enclave from its status in the RPC."""
     name = "simulated enclave" if status["simulated"] else "enclave"
@@ -134,17 +171,13 @@ def enclave_line(status: Mapping[str, Any], registered_until: int | None) -> str
     return f"{name} ready: status {status['status']}, platform {status['platform']}, {registered}{problem}"
 
 
-Event = tuple[str, str, dict[str, Any]]
-"""An event's name, text and JSON values."""
-
-
 def changes(before: MinerSnapshot, after: MinerSnapshot, *, has_bond: bool = True) -> Iterator[Event]:
     """Yield the events between two snapshots, ordered by job. The block lottery needs a bond."""
     for (job, k), now in sorted(after.assignments.items()):
         yield from _assignment_events(job, k, before.assignments.get((job, k)), now, has_bond=has_bond)
     if after.blocks > before.blocks:
         made = after.blocks - before.blocks
-        yield (
+        yield Event(
             "block",
             f"produced {count_of(made, 'block')}, {after.blocks:,} since the start",
             {"blocks": made},
@@ -157,29 +190,29 @@ def _assignment_events(
     where = {"job": job, "k": k}
     if old is None:
         text = f"job {job} has work for this miner (assignment {k}) at {per_core_hour(new.price)}"
-        yield "job", text, where | {"price_wei": str(new.price)}
+        yield Event("job", text, where | {"price_wei": str(new.price)})
     committed = new.committed - (old.committed if old else 0)
     if committed > 0:
         text = f"job {job}: committed work worth {short_amount(committed)} on chain"
-        yield "committed", text, where | {"wei": str(committed)}
+        yield Event("committed", text, where | {"wei": str(committed)})
     paid = new.paid - (old.paid if old else 0)
     if paid > 0:
-        yield "paid", f"job {job} paid {short_amount(paid)}", where | {"wei": str(paid)}
+        yield Event("paid", f"job {job} paid {short_amount(paid)}", where | {"wei": str(paid)})
     credited = new.credited - (old.credited if old else 0)
     if credited > 0 and has_bond:
         text = f"job {job}: {credited:,} fuel credited for the block lottery"
-        yield "credited", text, where | {"weight": credited}
+        yield Event("credited", text, where | {"weight": credited})
     if new.state in ("ended", "gone") and (old is None or old.state != new.state):
         text = f"job {job} ended: {count_of(new.receipts, 'unit')}, {short_amount(new.earned)} earned"
         if new.paid < new.earned:
             text += f", {short_amount(new.earned - new.paid)} of it unpaid"
         if new.state == "gone":
             text = f"job {job} is no longer on the chain"
-        yield new.state, text, where | {"units": new.receipts, "earned_wei": str(new.earned)}
+        yield Event(new.state, text, where | {"units": new.receipts, "earned_wei": str(new.earned)})
 
 
 def report_reachability(reporter: EventReporter, status: dict[str, Any], last: str) -> str:
-    """Print how requesters reach a miner whose port is or was closed. Return the latest printed line."""
+    """Report how requesters reach a miner whose port is or was closed. Return the latest reported line."""
     if status["summary"] == last or not (last or status["relays"] or status["state"] == "private"):
         return last
     reporter.report("reachability", status["summary"], state=status["state"], relays=status["relays"])

@@ -14,7 +14,6 @@ import uvloop
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
-from noria.cli.mining.oracle import with_environment
 from noria.client.providers.local_network import miner_pointer_file
 from noria.client.providers.saved_network import SavedNetworkError
 from noria.client.sponsors import seek_admission
@@ -26,8 +25,10 @@ from noria.node.view import NodeView
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import MineFolder, MinerIdentity, MustStayStopped, SavedNetwork, write_private
 from noria.operate.miner.network import NetworkTarget
-from noria.operate.miner.onboarding import MiningRun
+from noria.operate.miner.onboarding import Onboarding
 from noria.operate.miner.options import MiningOptions
+from noria.operate.miner.run import MiningRun
+from noria.operate.miner.settings import with_environment
 from noria.operate.version import client_version
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -151,7 +152,8 @@ class MinerNode:
             async with self.methods(full) as methods, RpcServer(backend, rpc, methods) as server:
                 if not config.rpc_host.startswith(("127.", "localhost", "::1")):
                     full.announce_rpc(server.port)
-                self._mining = MiningRun(full, self.identity, self.options, self.target, self.reporter)
+                onboarding = Onboarding(full, self.identity, self.options, self.target, self.reporter)
+                self._mining = MiningRun(full, onboarding, self.reporter)
                 tasks = BackgroundTasks("mine", expected=(OperationError, NodeError))
                 try:
                     self.started(full, server)

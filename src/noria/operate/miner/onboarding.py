@@ -1,4 +1,4 @@
-"""The steps of `noria mine`: sync, fund the account, register and mine."""
+"""The steps before a miner works: sync, fund the account and register."""
 
 from __future__ import annotations
 
@@ -13,26 +13,15 @@ from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_inactive
 from noria.bindings.sending import TransactionOverdue, TransactionReverted, send_transaction
-from noria.cli.mining.jury import CourtEvents
 from noria.client.wallet import GroupDeclines, NoFaucet, faucet
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.miner.capacity import default_capacity
-from noria.market.miner.payment.earnings import MarketStatus, Totals
-from noria.market.miner.service import MinerService
 from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
 from noria.node.full import FullNode
 from noria.operate.miner.ask_price import price_warning, read_market_prices
-from noria.operate.miner.events import (
-    EventReporter,
-    MinerSnapshot,
-    NativeEvents,
-    OracleEvents,
-    changes,
-    enclave_line,
-    report_reachability,
-)
+from noria.operate.miner.events import EventReporter, enclave_line
 from noria.operate.miner.folder import MinerIdentity
 from noria.operate.miner.network import NetworkTarget, host_and_port
 from noria.operate.miner.options import MiningOptions
@@ -40,7 +29,7 @@ from noria.operate.miner.registration import register_call, with_reserve
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.formatting import count_of, per_core_hour, short_amount
+from noria.primitives.formatting import count_of, per_core_hour
 from noria.primitives.types import NOR, Address, Wei
 
 GAS_RESERVE: Final = Wei(2 * NOR)
@@ -50,12 +39,11 @@ PEERS_SECONDS: Final = 30.0
 """Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
 ENCLAVE_SECONDS: Final = 3_600.0
 """Longest wait of a miner without a bond for the start and the registration of its enclave."""
-ASSIGNMENTS_WATCHED: Final = 64
 HALTED_SLOTS: Final = 16
 
 
-class MiningRun:
-    """One run of `noria mine`.
+class Onboarding:
+    """Registers a miner, and keeps its terms as its owner has set them.
 
     Parameters
     ----------
@@ -64,7 +52,7 @@ class MiningRun:
     identity
         The miner's keys.
     options
-        The terms requested on the command line.
+        The terms that the owner wants.
     target
         The network to join.
     reporter
@@ -79,6 +67,8 @@ class MiningRun:
         target: NetworkTarget,
         reporter: EventReporter,
     ) -> None:
+        self.address = identity.account.address
+        self.has_bond = True
         self._full = full
         self._access = full.access
         self._account = identity.account
@@ -87,15 +77,11 @@ class MiningRun:
         self._target = target
         self._reporter = reporter
         self._parameters = full.spec.parameters
-        self._has_bond = True
         self._has_new_terms = False
         self._refused_epoch = -1
-        self._oracle = OracleEvents(reporter, self._use_faucet)
-        self._first: Totals | None = None
-        self._last: MinerSnapshot | None = None
 
-    async def run(self, summary_seconds: float) -> None:
-        """Sync and register, then report mining events until cancelled."""
+    async def run(self) -> None:
+        """Sync, and register unless the miner is registered."""
         if self._full.market is None:
             raise OperationError(
                 f"the chain {self._target.chain.name} has no market: choose a network that accepts jobs"
@@ -105,7 +91,6 @@ class MiningRun:
             await self._register_unbonded()
         else:
             await self.register()
-        await self._watch(summary_seconds)
 
     async def catch_up(self) -> None:
         """Wait for genesis, for peers, and for the node to sync."""
@@ -142,7 +127,7 @@ class MiningRun:
     async def _report_no_peers(self, waited_seconds: float) -> None:
         asked = list(self._target.bootstrap)
         where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
-        registered = await self._access.contact(self._account.address) is not None
+        registered = await self._access.contact(self.address) is not None
         if not registered and waited_seconds >= PEERS_SECONDS:
             raise OperationError(
                 f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
@@ -151,119 +136,16 @@ class MiningRun:
         text = f"waiting for peers: no answer from {where}"
         self._reporter.wait("peers", text, peers=asked, registered=registered)
 
-    # ------------------------------------------------------------ work
-
-    async def _watch(self, summary_seconds: float) -> None:
-        """Report events as they occur, and a summary every `summary_seconds`."""
-        loop = asyncio.get_running_loop()
-        before = await self._snapshot()
-        self._first = before.totals
-        last_summary = loop.time()
-        problem = route = ""
-        court = CourtEvents(self._reporter)
-        jury = self._full.jury
-        pause = self._market.pause
-        native = NativeEvents(self._reporter)
-        if self._full.native_problem:
-            self._reporter.warn(self._full.native_problem)
-        while True:
-            await asyncio.sleep(POLL_SECONDS)
-            if self._full.market is None:
-                raise await self._full.fatal_problem()
-            self._last = after = await self._snapshot()
-            for event, text, values in changes(before, after, has_bond=self._has_bond):
-                self._reporter.report(event, text, **values)
-            before = after
-            court.report(jury.status() if jury else None, pause.notice if pause else None)
-            await self._change_terms()
-            route = report_reachability(self._reporter, self._full.discovery.status(), route)
-            self._report_enclave()
-            await self._oracle.report(self._full.oracle)
-            status = self._market.status()
-            native.report(status.assignments)
-            if status.problem and status.problem != problem:
-                self._reporter.warn(status.problem)
-            problem = status.problem
-            if loop.time() - last_summary >= summary_seconds:
-                last_summary = loop.time()
-                await self._summarise(status, after)
-
-    def _report_enclave(self) -> None:
+    def report_enclave(self) -> None:
+        """Report the enclave's state if it has changed."""
         if self._full.enclave is not None:
             status = self._full.enclave.status()
             until = status.pop("registeredUntil")
             self._reporter.wait("enclave", enclave_line(status, until), **status, registered_until=until)
 
-    async def _summarise(self, status: MarketStatus, now: MinerSnapshot) -> None:
-        at = self._full.chain.status
-        totals = now.totals
-        balance = await self._access.balance(self._account.address)
-        peers = len(self._full.sync.peers)
-        native = None if self._market.native is None else self._market.native.status()
-        calls = (
-            ""
-            if native is None
-            else f"; native calls reserve {native['reservedCores']} of {status.workers} cores"
-        )
-        self._reporter.report(
-            "summary",
-            f"{count_of(len(status.assignments), 'job')} now, {count_of(status.running, 'unit')} running and "
-            f"{status.queued:,} queued{calls}; {short_amount(totals.earned)} earned, "
-            f"{short_amount(totals.paid)} paid, {short_amount(totals.gas)} gas; "
-            f"{count_of(now.blocks, 'block')}, {count_of(now.votes, 'vote')}; "
-            f"balance {short_amount(balance)}; height {at.head_height}, {count_of(peers, 'peer')}",
-            jobs=len(status.assignments),
-            running=status.running,
-            queued=status.queued,
-            native=native,
-            fuel=totals.fuel,
-            earned_wei=str(totals.earned),
-            paid_wei=str(totals.paid),
-            gas_wei=str(totals.gas),
-            blocks=now.blocks,
-            votes=now.votes,
-            balance_wei=str(balance),
-            height=at.head_height,
-            finalised_epoch=at.finalised.epoch,
-            peers=peers,
-        )
-        if not status.assignments and status.ask_price is not None:
-            await self._compare_price(status.ask_price)
-
-    async def _snapshot(self) -> MinerSnapshot:
-        earnings = await self._market.earnings(ASSIGNMENTS_WATCHED)
-        miner = self._full.miner
-        status = None if miner is None else miner.status
-        return MinerSnapshot(
-            {(assignment.job, assignment.k): assignment for assignment in earnings.assignments},
-            earnings.totals,
-            0 if status is None else status.blocks,
-            0 if status is None else status.votes,
-        )
-
-    @property
-    def _market(self) -> MinerService:
-        market = self._full.market
-        assert market is not None, "a node with a miner account runs the market service"
-        return market
-
-    def final_summary(self) -> tuple[str, dict[str, str | int]]:
-        """Return this run's totals as text and as JSON values."""
-        first = self._first
-        last = self._last
-        if first is None or last is None:
-            return "stopped", {}
-        paid = last.totals.paid - first.paid
-        blocks = last.blocks
-        fuel = last.totals.fuel - first.fuel
-        text = f"stopped: {fuel:,} fuel used, {short_amount(paid)} paid, {count_of(blocks, 'block')} produced"
-        return text, {"fuel": fuel, "paid_wei": str(paid), "blocks": blocks}
-
-    # ------------------------------------------------------------ registration
-
     async def register(self) -> None:
         """Register the miner, or update its terms if it is already registered."""
-        address = self._account.address
+        address = self.address
         terms = await read_miner_terms(self._access, address)
         if terms is None:
             try:
@@ -283,20 +165,20 @@ class MiningRun:
             ask_price_wei=str(terms.ask_price),
             capacity=terms.capacity,
         )
-        await self._compare_price(terms.ask_price)
+        await self.compare_price(terms.ask_price)
         if self._full.jury is not None:
             await report_shares(self._reporter, self._access, terms)
 
     async def _register_unbonded(self) -> None:
         """Get funds for gas, and wait until the node has registered its enclave."""
-        address = self._account.address
+        address = self.address
         enclave = self._full.enclave
         assert enclave is not None
         if await read_miner_terms(self._access, address) is not None:
             self._reporter.warn("--no-bond has no effect until `noria miner exit` has withdrawn the bond")
             await self.register()
             return
-        self._has_bond = False
+        self.has_bond = False
         if not self._full.spec.is_active(ENCLAVES, int(time.time())):
             raise BadArgument(
                 f"--no-bond needs the fork `enclaves`, which {self._target.chain.name} has not activated:"
@@ -310,18 +192,18 @@ class MiningRun:
                 reason = enclave.problem or "the chain makes no blocks"
                 raise OperationError(f"the enclave was not registered within {ENCLAVE_SECONDS:g} s: {reason}")
             await asyncio.sleep(POLL_SECONDS)
-            self._report_enclave()
+            self.report_enclave()
         price = entry.ask_price
         text = f"registered without a bond; asking {price:,} wei per fuel, {per_core_hour(price)}"
         self._reporter.report("registered", text, bond_wei="0", ask_price_wei=str(price), capacity=0)
         if await read_unbonded_terms(self._access, address) is None:
             self._reporter.warn(f"nobody can hire this miner now: {enclave.problem or 'it is in jail'}")
-        await self._compare_price(price)
+        await self.compare_price(price)
 
-    async def _compare_price(self, ask_price: int) -> None:
+    async def compare_price(self, ask_price: int) -> None:
         """Warn if the ask price is too high to get work."""
         try:
-            prices = await read_market_prices(self._access, self._account.address)
+            prices = await read_market_prices(self._access, self.address)
         except ChainAccessError:
             return  # the comparison is only advisory
         if text := price_warning(ask_price, prices):
@@ -350,7 +232,7 @@ class MiningRun:
         await self._fund(bond)
         call = register_call(
             self._access.genesis_root,
-            self._account.address,
+            self.address,
             self._key,
             self._full.transport.peer_id,
             capacity,
@@ -382,7 +264,7 @@ class MiningRun:
         is_inactive = terms.index is not None and await read_inactive(self._access, terms.index)
         if self._makes_blocks and (self._has_new_terms or is_inactive):
             await self._fund(0)
-            await self._change_terms()
+            await self.change_terms()
 
     @property
     def _makes_blocks(self) -> bool:
@@ -390,7 +272,7 @@ class MiningRun:
         status = self._full.chain.status
         return status.slot - status.head_slot <= HALTED_SLOTS
 
-    async def _change_terms(self) -> None:
+    async def change_terms(self) -> None:
         """Send any pending update of the terms. The registry accepts one per epoch, and none at its end."""
         epoch = self._full.chain.status.head_slot // self._parameters.epoch_slots
         if not self._has_new_terms or epoch <= self._refused_epoch or not self._makes_blocks:
@@ -398,7 +280,7 @@ class MiningRun:
         options = self._options
         duty = self._full.registry_duty
         assert duty is not None, "a mining node keeps its registration"
-        terms = await read_terms(self._access, self._account.address)
+        terms = await read_terms(self._access, self.address)
         call = update_call(
             self._full.transport.peer_id,
             await duty.capacity(terms) if options.capacity is None else options.capacity,
@@ -419,14 +301,14 @@ class MiningRun:
             )
             return
         self._has_new_terms = False
-        terms = await read_terms(self._access, self._account.address)
+        terms = await read_terms(self._access, self.address)
         self._reporter.report(
             "terms",
             f"now asking {terms.ask_price:,} wei per fuel, {per_core_hour(terms.ask_price)}",
             ask_price_wei=str(terms.ask_price),
             capacity=terms.capacity,
         )
-        await self._compare_price(terms.ask_price)
+        await self.compare_price(terms.ask_price)
 
     async def _capacity(self, bond: int) -> int:
         """Return the capacity to register, in fuel per epoch."""
@@ -447,14 +329,14 @@ class MiningRun:
 
     async def _fund(self, bond: int) -> None:
         """Use the faucet, or wait for a transfer, until the account can pay the bond and gas."""
-        address = self._account.address
+        address = self.address
         # A registered miner needs a top-up only once its gas reserve is nearly spent.
         needed = bond + (GAS_RESERVE if bond else GAS_RESERVE // 20)
         balance = await self._access.balance(address)
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)
-        if await self._use_faucet(missing):
+        if await self.use_faucet(missing):
             return
         shown = checksum_address(address)
         and_bond = f" and a bond of {exact_amount(bond)}" if bond else ""
@@ -469,9 +351,9 @@ class MiningRun:
             await asyncio.sleep(POLL_SECONDS)
         self._reporter.report("funded", "funds received")
 
-    async def _use_faucet(self, wei: Wei) -> bool:
+    async def use_faucet(self, wei: Wei) -> bool:
         """Get money from the faucet. Return whether it has paid."""
-        address = self._account.address
+        address = self.address
         fund = self._target.fund
         sponsors = self._target.sponsors
         try:
@@ -502,7 +384,7 @@ async def read_terms(access: ChainAccess, address: Address) -> MinerTerms:
 
 
 async def report_shares(events: EventReporter, access: ChainAccess, terms: MinerTerms) -> None:
-    """Print the miner's share of the seats beside its share of the bonds, which could cover more."""
+    """Report the miner's share of the seats beside its share of the bonds, which could cover more."""
     capacity = int.from_bytes(await access.call(MINER_REGISTRY, MinerRegistry.encode("total_capacity")))
     seats = 100 * terms.capacity / max(1, capacity)
     bonds = 100 * terms.bond / max(1, await access.balance(MINER_REGISTRY))

@@ -14,7 +14,7 @@ CORES_MAX: Final = 256
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MiningOptions:
-    """The miner's command-line options. None selects the default.
+    """A miner's terms. None selects the default.
 
     Attributes
     ----------
@@ -31,9 +31,9 @@ class MiningOptions:
     no_bond
         Whether the miner registers only its enclave.
     oracle
-        The result of `noria.cli.mining.oracle.OracleOptions.settings`.
+        The settings of `NodeConfig` that begin with ``oracle``.
     native
-        The result of `noria.cli.mining.native.NativeOptions.settings`.
+        The settings of `NodeConfig` that begin with ``native``.
     """
 
     ask: int | None = None

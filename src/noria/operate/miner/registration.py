@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
-
-import typer
 
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.views import read_view
@@ -14,6 +13,7 @@ from noria.execution.contract import MinerRegistry
 from noria.execution.spec.genesis import possession_message
 from noria.market.miner.capacity import default_capacity as default_capacity
 from noria.market.registry_changes import send_change
+from noria.operate.reports import Report
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, Hash32
 
@@ -50,12 +50,12 @@ async def read_bond(access: ChainAccess, miner: Address) -> Bond | None:
     return Bond(fields["bond"], fields["unbonding"], fields["free_epoch"]) if fields["place"] else None
 
 
-async def send_to_registry(access: RpcAccess, key: PrivateKey, data: bytes, wei: int = 0) -> None:
-    """Send a call and wait for its block. If it must wait for the next epoch, say so on standard error."""
+async def send_to_registry(
+    access: RpcAccess, key: PrivateKey, data: bytes, wei: int = 0, *, report: Report
+) -> None:
+    """Send a call and wait for its block. If it must wait for the next epoch, report that."""
     seconds = access.facts.epoch_seconds
-    await send_change(
-        access, key, data, value=wei, epoch_seconds=seconds, say=lambda line: typer.echo(line, err=True)
-    )
+    await send_change(access, key, data, value=wei, epoch_seconds=seconds, say=partial(report, "note"))
 
 
 def register_call(

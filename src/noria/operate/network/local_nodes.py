@@ -7,15 +7,12 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Any, Final
 
-from noria.cli.mining.jury import court_lines
-from noria.cli.network.output import note
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 from noria.node.devnet.processes import running
-from noria.operate.miner.events import enclave_line
+from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.text import one_line
 
 POLL_SECONDS: Final = 1.0
 
@@ -62,32 +59,8 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
     }
 
 
-def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
-    """Print the results of `node_status` as a table, followed by each node's notices."""
-    print(f"{'node':<9} {'slot':>6} {'height':>6}  {'head':<12} {'justified':>9} {'final':>6} {'peers':>5}  ")
-    for row in rows:
-        if row["head_root"] is None:
-            print(f"{row['name']:<9} {row['problem']}")
-        else:
-            print(
-                f"{row['name']:<9} {row['head_slot']:>6} {row['head_height']:>6}  {row['head_root'][:12]}"
-                f" {row['justified_epoch']:>9} {row['finalized_epoch']:>6} {row['peers']:>5}  {row['rpc']}"
-            )
-    for row in rows:
-        for problem in row["storage_problems"]:
-            print(f"{row['name']:<9} {one_line(problem)}")
-        if enclave := row["enclave"]:
-            print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
-        for line in court_lines(row["jury"], row["paused"]):
-            print(f"{row['name']:<9} {line}")
-        if gateway := row["gateway"]:
-            print(f"{row['name']:<9} gateway: {gateway.replace('{name}', 'NAME')}")
-        if oracle := row["oracle"]:
-            print(f"{row['name']:<9} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")
-
-
-def await_milestone(network: Network, until: Until, wait_seconds: float) -> None:
-    """Wait until every node reaches the milestone, and print progress."""
+def await_milestone(network: Network, until: Until, wait_seconds: float, report: Report) -> None:
+    """Wait until every node reaches the milestone, and report progress."""
     end = time.monotonic() + wait_seconds
     last_reported = ""
     while True:
@@ -98,12 +71,12 @@ def await_milestone(network: Network, until: Until, wait_seconds: float) -> None
             waiting = waiting or _waiting_panel(rows)
         if waiting is None:
             if until is Until.PANEL:
-                note("the oracle's panel is drawn")
+                report("note", "the oracle's panel is drawn")
             elif until is Until.FINALITY:
                 epoch = min(row["finalized_epoch"] for row in rows)
-                note(f"all {len(rows)} nodes have finalised epoch {epoch}")
+                report("note", f"all {len(rows)} nodes have finalised epoch {epoch}")
             else:
-                note(f"all {len(rows)} nodes have block {min(row['head_height'] for row in rows)}")
+                report("note", f"all {len(rows)} nodes have block {min(row['head_height'] for row in rows)}")
             return
         ended = [row["name"] for row in rows if not row["running"]]
         if ended:
@@ -111,7 +84,7 @@ def await_milestone(network: Network, until: Until, wait_seconds: float) -> None
                 f"{', '.join(ended)} exited: see `noria network logs {ended[0]} --dir {network.folder}`"
             )
         if waiting != last_reported:
-            note(f"waiting: {waiting}")
+            report("note", f"waiting: {waiting}")
             last_reported = waiting
         if time.monotonic() >= end:
             reason = next((f"{row['name']}: {row['problem']}" for row in rows if row["problem"]), waiting)

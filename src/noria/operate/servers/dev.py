@@ -1,9 +1,10 @@
-"""Runs the chain of ``noria dev`` with its RPC server, and prints its accounts and blocks."""
+"""Runs a development chain with its RPC server, and logs its blocks."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -11,17 +12,13 @@ from typing import Final
 
 import structlog
 
-from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.execution.dev.contracts import STAND_IN_ROSTER
 from noria.execution.events import HeadEvent
 from noria.node.dev.node import DevConfig, DevNode
 from noria.operate.servers.dev_state_files import dump_file, load_file
 from noria.operate.version import client_version
-from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import format_amount
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.rpc.backend import Backend, DevAccounts
-from noria.rpc.config import LOCAL_HOSTS, RpcConfig
+from noria.rpc.config import RpcConfig
 from noria.rpc.server import RpcServer
 
 TRANSACTIONS_SHOWN: Final = 16
@@ -48,9 +45,18 @@ def rpc_settings(host: str, port: int, origins: list[str] | None, hosts: list[st
 
 
 async def serve(
-    node_config: DevConfig, rpc_config: RpcConfig, quiet: bool, load: Path | None, dump: Path | None
+    node_config: DevConfig,
+    rpc_config: RpcConfig,
+    on_ready: Callable[[DevNode, RpcServer], None],
+    *,
+    quiet: bool = False,
+    load: Path | None = None,
+    dump: Path | None = None,
 ) -> None:
-    """Serve a chain until a signal arrives. It starts with the dump `load`, and ends by writing `dump`."""
+    """Serve a chain until a signal arrives. It starts with the dump `load`, and ends by writing `dump`.
+
+    The function calls `on_ready` once the server listens. A `quiet` chain logs no blocks.
+    """
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -69,11 +75,7 @@ async def serve(
             node.chain, f"anvil-compatible/{client_version()}", DevAccounts(keys), dev_node=node
         )
         async with RpcServer(backend, rpc_config) as server:
-            if not quiet:
-                _print_banner(node, server, rpc_config.host)
-            for name, source in node_config.oracle.sources if node_config.oracle else ():
-                print(f"Source     0x{source.name.hex()}  {name}")
-            print(f"Listening on {server.listening}", flush=True)
+            on_ready(node, server)
             watcher = None if quiet else loop.create_task(_log_blocks(node), name="block-log")
             await stop.wait()
             # Let a second Ctrl-C interrupt the graceful shutdown.
@@ -83,37 +85,6 @@ async def serve(
                 watcher.cancel()
         if dump is not None:
             await dump_file(node.chain, dump)
-
-
-def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
-    """Print the accounts, keys and endpoints."""
-    head = node.chain.head
-    lines = ["Accounts and genesis balances", ""]
-    for index, account in enumerate(node.accounts):
-        funds = format_amount(node.spec.alloc[account.address].balance)
-        lines.append(f"({index}) {checksum_address(account.address)}  {funds}")
-    lines += ["", "Private keys (for development only: never send real funds to these accounts)", ""]
-    lines += [f"({index}) 0x{account.private_key.hex()}" for index, account in enumerate(node.accounts)]
-    storage = str(node.data_dir) if node.config.data_dir else "temporary folder, deleted on exit"
-    lines += [
-        "",
-        f"Chain id   {node.spec.chain_id}",
-        f"HTTP       {server.http_url}",
-        f"WebSocket  {server.websocket_url}",
-        f"Gas limit  {node.spec.gas_limit}",
-        f"Head       block {head.number}, 0x{head.hash.hex()}",
-        f"Storage    {storage}",
-        *([f"Fork       block {node.fork.block.number} of {node.fork.node.origin}"] if node.fork else []),
-        *([f"Enclaves   {SIMULATED_NOTICE}"] if node.spec.simulated_enclaves else []),
-    ]
-    if node.stand_in is not None:
-        lines.append("Oracle     this node stands in for the panel: it answers requests, but serves no feeds")
-    elif not node.fork and node.chain.engine.code(head.hash, STAND_IN_ROSTER):
-        lines.append("Oracle     this chain takes requests, but nobody answers them: add --oracle")
-    lines.append("")
-    if host not in LOCAL_HOSTS:
-        lines += [f"Warning: any machine that can reach {host} can spend from these accounts", ""]
-    print("\n".join(lines))
 
 
 async def _log_blocks(node: DevNode) -> None:

@@ -1,19 +1,21 @@
-"""Runs the full node of ``noria node`` with its RPC server."""
+"""Runs a full node with its RPC server."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
+from functools import partial
 from ipaddress import ip_address
 
 import uvloop
 
-from noria.cli.mining.enclave import notify_if_simulated
-from noria.cli.node.gateway import serving_gateway
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
+from noria.operate.miner.settings import SIMULATED_NETWORK
+from noria.operate.reports import Report
+from noria.operate.servers.gateway import serving_gateway
 from noria.operate.version import client_version
 from noria.primitives.errors import bad_argument
 from noria.rpc.backend import Backend
@@ -21,7 +23,7 @@ from noria.rpc.config import InvalidRpcConfig, RpcConfig
 from noria.rpc.server import RpcServer
 
 
-def serve(config: NodeConfig) -> None:
+def serve(config: NodeConfig, report: Report) -> None:
     """Run a node until a signal arrives. Raise `BadArgument` if its RPC settings are invalid."""
     configure_logging(config.log_level, json=config.log_json)
     with bad_argument(InvalidRpcConfig):
@@ -32,13 +34,13 @@ def serve(config: NodeConfig) -> None:
             allowed_hosts=config.allowed_hosts,
             shares_own=config.rpc_own,
         )
-    uvloop.run(_serve(config, server))
+    uvloop.run(_serve(config, server, report))
 
 
-async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
+async def _serve(config: NodeConfig, server_config: RpcConfig, report: Report) -> None:
     """Run the node until a signal arrives, also during start-up."""
     loop = asyncio.get_running_loop()
-    running = loop.create_task(_run(config, server_config))
+    running = loop.create_task(_run(config, server_config, report))
 
     def stop() -> None:
         # Let a second Ctrl-C interrupt the graceful shutdown.
@@ -55,21 +57,21 @@ async def _serve(config: NodeConfig, server_config: RpcConfig) -> None:
         running.result()
 
 
-async def _run(config: NodeConfig, server_config: RpcConfig) -> None:
-    async with FullNode(config, client_version(), progress=lambda line: print(line, flush=True)) as full:
+async def _run(config: NodeConfig, server_config: RpcConfig, report: Report) -> None:
+    async with FullNode(config, client_version(), progress=partial(report, "block")) as full:
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, full.apply_blocked)
-        notify_if_simulated(full.spec.simulated_enclaves)
+        if full.spec.simulated_enclaves:
+            report("note", SIMULATED_NETWORK)
         backend = Backend(full.execution, full.version, consensus=NodeView(full))
-        async with serving_gateway(full), RpcServer(backend, server_config) as server:
+        async with serving_gateway(full, report), RpcServer(backend, server_config) as server:
             full.folder.write_address(
                 rpc=server.http_url, addresses=full.transport.addresses, peer_id=full.transport.peer_id
             )
             if not _is_loopback(config.rpc_host):
                 full.announce_rpc(server.port)
             joins = [f"Other nodes join with --bootstrap {at}" for at in full.discovery.bootstrap_addresses()]
-            print(
-                f"Listening on {server.listening}", *joins, f"Pages: {server.http_url}/", sep="\n", flush=True
-            )
+            lines = [f"Listening on {server.listening}", *joins, f"Pages: {server.http_url}/"]
+            report("block", "\n".join(lines))
             problem = await full.fatal_problem()
     raise problem
 

@@ -1,1 +1,1 @@
-"""The commands for a network on several machines, and the node that each member runs."""
+"""The commands for a network on several machines."""

@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
+import select
 import sys
 from typing import Annotated, Final
 
 import typer
 
 from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptions, ScienceOption, WaitOption
-from noria.cli.network.output import say
+from noria.cli.network.output import printer, sentences
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import warn
+from noria.cli.shared.output import Output, interruptible
 from noria.client.providers.saved_network import forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
 from noria.operate.miner.folder import MustStayStopped
-from noria.operate.network.group.folder import find_member, has_chain, running_pid
+from noria.operate.network.group.folder import command_for, find_member, has_chain, running_pid
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
+from noria.primitives.formatting import count_of, short_amount
+from noria.primitives.times import format_time
 
 app = typer.Typer()
 LINE_CHARACTERS_MAX: Final = 1_000
@@ -32,8 +33,7 @@ LineArgument = Annotated[
 ]
 
 
-@app.command(epilog=examples("noria network create uni", "noria network create uni --machines 4"))
-@with_groups
+@command(app, examples=["noria network create uni", "noria network create uni --machines 4"])
 def create(
     *,
     name: Annotated[str, typer.Argument(help="The group's name: lower-case letters, digits and hyphens.")],
@@ -46,7 +46,8 @@ def create(
     science: ScienceOption = False,
     reporter_program: ReporterProgramOption = None,
     options: MemberOptions,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output | None:
     """Create a network on several machines.
 
     Prints an invitation, waits for the other machines to join, and leaves this machine's node running in the
@@ -55,13 +56,31 @@ def create(
     **Keep the invitation within the group.** Each machine that joins before the start gets an equal
     share of the group's money. Later, its holders can spend its allowance.
     """
-    from noria.operate.network.group.creating import create_member
+    from noria.cli.network.group import operating
+    from noria.operate.network.group import creating, process
 
-    create_member(name, machines, options, science=science, programs=install_programs(reporter_program))
+    report = printer(json_output)
+    programs = install_programs(reporter_program)
+    folder, saved = creating.find_creator(options.folder, name, machines, science=science)
+    member = options.apply(saved, science=science or None)
+    if has_chain(folder):
+        if member != saved:
+            member = creating.reconfigure(folder, member, report)
+        process.change_reporter_programs(folder, programs, report)
+        if creating.first_invitation(folder, member) is None:
+            advice = f"To invite other machines, run {command_for('invite', folder)}."
+        else:
+            advice = f"Other machines can run: {member.join_command(member.invitation().line)}"
+        report("info", f"{name} exists already. {advice}")
+    elif machines is None and not sys.stdin.isatty():
+        raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
+    else:
+        plan = creating.LobbyPlan(machines, options.wait_seconds, programs or (), _has_pressed_enter)
+        member = creating.create_member(folder, member, plan, report)
+    return operating.up(folder, member, foreground=options.foreground, as_json=json_output)
 
 
-@app.command(epilog=examples(f"noria network join {_LINE}", f"noria network join {_LINE} --cores 4"))
-@with_groups
+@command(app, examples=[f"noria network join {_LINE}", f"noria network join {_LINE} --cores 4"])
 def join(
     *,
     invitation: LineArgument,
@@ -76,7 +95,8 @@ def join(
     ] = None,
     checkpoint: CheckpointOption = None,
     full: FullOption = None,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output | None:
     """Add this machine to a group as a miner, before or after the network's start.
 
     The machine keeps its own keys, and the invitation's issuer pays its bond. The node keeps running in the
@@ -84,37 +104,61 @@ def join(
     """
     check_start_options(checkpoint, full)
     invited = _parse(invitation)
-    from noria.operate.network.group.joining import join_member
+    from noria.cli.network.group import operating
+    from noria.operate.network.group.joining import accept_invitation, join_member
 
-    join_member(invited, options, bond=bond, checkpoint=checkpoint or "", full=bool(full))
+    folder, saved = find_member(options.folder)
+    member = accept_invitation(folder, saved, invited)
+    member = options.apply(member, bond=bond, checkpoint=checkpoint or "", full=bool(full))
+    member = join_member(folder, member, invited, options.wait_seconds, printer(json_output))
+    return operating.up(folder, member, foreground=options.foreground, as_json=json_output)
 
 
-@app.command(epilog=examples(f"noria network use {_LINE}"))
-def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS) -> None:
+@command(app, examples=[f"noria network use {_LINE}"])
+async def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS) -> Output:
     """Send this user's jobs to a group, without running a node.
 
     Saves several of the group's nodes and has the invitation's issuer fill your wallet, now and when it runs
     low. `noria job run` and `Executor()` then need no address. `noria network forget` undoes this.
     """
-    from noria.operate.network.group.using import use_network
+    with interruptible():
+        from noria.operate.network.group.using import use_network
 
-    asyncio.run(use_network(_parse(invitation), wait_seconds))
+        invited = _parse(invitation)
+    used = await use_network(invited, wait_seconds, printer())
+    lines = [
+        f"{used.name}: {count_of(used.miners, 'miner')} answer{'s' * (used.miners == 1)}, "
+        f"{count_of(used.cores, 'core')}. Your wallet contains {short_amount(used.balance)}."
+    ]
+    left = used.allowance_left
+    if left is not None and used.expires is not None:
+        lines.append(f"The invitation can pay {short_amount(left)} more until {format_time(used.expires)}.")
+    values = {
+        "name": used.name,
+        "miners": used.miners,
+        "cores": used.cores,
+        "balance_wei": str(used.balance),
+        "allowance_left_wei": None if left is None else str(left),
+        "expires": used.expires,
+    }
+    return Output(sentences(*lines), values)
 
 
-@app.command(epilog=examples("noria network forget"))
-def forget() -> None:
+@command(app, examples=["noria network forget"])
+def forget() -> Output:
     """Stop sending this user's jobs to a group. The wallet and any node stay as they are."""
     forget_network()
-    say("Jobs now go to a network on this machine, unless you pass --node.")
+    return Output("Jobs now go to a network on this machine, unless you pass --node.", {"forgotten": True})
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria network invite",
         "noria network invite --expires 7d --allowance '500 NOR' --note 'Ada, laptop'",
         "noria network invite --list",
         "noria network invite --revoke 3fa85c1e",
-    )
+    ],
 )
 def invite(
     folder: DirOption = None,
@@ -139,14 +183,15 @@ def invite(
             metavar="ID",
         ),
     ] = None,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output:
     """Issue an invitation to the group, or list or revoke those of this member.
 
     This member pays the bonds and fills the wallets of the invitation's holders from its own account, while
     its node runs. A bond takes about 4,100 NOR. On a machine that is no member, the command prints the
     invitation that the machine uses.
     """
-    from noria.operate.network.group import inviting
+    from noria.cli.network.group import invitations
 
     actions = [(expires, allowance, note) != (None, None, None), list_issued, revoke is not None]
     if sum(actions) > 1:
@@ -158,17 +203,15 @@ def invite(
                 f"{path} holds no group: name a member's folder with --dir, or run `noria network create "
                 "NAME` or `noria network join`"
             )
-        warn("only a member can issue an invitation: all holders of this one share its allowance")
-        inviting.print_uses(saved.invitation, f"noria network join {saved.invitation}")
-    elif list_issued:
-        inviting.print_issued(path)
-    elif revoke is not None:
-        inviting.revoke(path, member, _read_secret(revoke))
-    else:
-        inviting.issue(path, member, expires, allowance, note or "")
+        return invitations.pass_on(saved.invitation)
+    if list_issued:
+        return invitations.list_issued(path)
+    if revoke is not None:
+        return invitations.revoke(path, member, _read_secret(revoke), printer(json_output))
+    return invitations.issue(path, member, expires, allowance, note or "")
 
 
-@app.command(hidden=True)
+@command(app, hidden=True)
 def serve(folder: DirOption = None) -> None:
     """Run a member's node without output. The background process and the systemd unit use this command."""
     folder, member = find_member(folder)
@@ -177,7 +220,15 @@ def serve(folder: DirOption = None) -> None:
     if running_pid(folder) is None:
         from noria.operate.network.group.node import run_member
 
-        run_member(folder, member, is_quiet=True)
+        run_member(folder, member)
+
+
+def _has_pressed_enter() -> bool:
+    if not select.select([sys.stdin], [], [], 0)[0]:
+        return False
+    if not sys.stdin.readline():
+        raise OperationError("the input ended before Enter: run this again, or pass --machines N")
+    return True
 
 
 def _read_secret(argument: str) -> str:

@@ -1,29 +1,23 @@
-"""The options of `noria network create` and `join`, and how they change a member's settings."""
+"""The options of `noria network create` and `join`."""
 
 from __future__ import annotations
 
-import re
 from dataclasses import asdict, dataclass
-from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
-from msgspec.structs import replace
 
-from noria.cli.mining.enclave import EnclaveOptions, check_enclave_options
+from noria.cli.mining.enclave import EnclaveOptions
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
-from noria.cli.shared.node_options import RelayOption, relay_settings
-from noria.cli.shared.output import warn
-from noria.enclave.machine import plan_launch
-from noria.enclave.notices import PPID_NOTICE
-from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
+from noria.cli.network.output import printer
+from noria.cli.shared.node_options import RelayOption
 from noria.operate.miner.folder import group_folder
-from noria.operate.miner.options import CORES_MAX, usable_cores
+from noria.operate.miner.options import CORES_MAX
 from noria.operate.network.group.folder import Member
-from noria.primitives.errors import BadArgument
+from noria.operate.network.group.settings import with_options
 
 WAIT_SECONDS: Final = 3_600.0
 
@@ -98,8 +92,9 @@ class MemberOptions:
 
     def apply(self, member: Member, **others: object) -> Member:
         """Return a member's settings with these options and a command's own, or raise `BadArgument`."""
-        return _changed(
+        return with_options(
             member,
+            printer(),
             host=self.host,
             port=self.port,
             rpc_port=self.rpc_port,
@@ -113,44 +108,3 @@ class MemberOptions:
             **asdict(self.enclave),
             **others,
         )
-
-
-def _changed(member: Member, **options: object) -> Member:
-    """Apply the options that the user has given. The others keep their saved values."""
-    given = {name: value for name, value in options.items() if value is not None}
-    for name, default in (("port", PEER_PORT), ("rpc_port", RPC_PORT)):
-        # Other machines know the port that an earlier run has picked.
-        if given.get(name) == 0 and getattr(member, name) != default:
-            del given[name]
-    member = replace(member, **given)
-    try:
-        IPv4Address(member.host)
-    except ValueError:
-        raise BadArgument(f"--host {member.host!r:.80} is not an IPv4 address such as 192.0.2.1") from None
-    if member.address and not re.fullmatch(HOST, member.address.lower()):
-        raise BadArgument(f"--address {member.address!r:.80} is neither an IPv4 address nor a host name")
-    if given.get("enclave") is False and "pccs" not in given:
-        member = replace(member, pccs="")
-    if member.oracle.get("oracle") and not member.bond:
-        raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
-    if member.runs_native and not member.bond:
-        raise BadArgument("--native needs a bonded miner: pass --bond or --no-native")
-    if member.hosting and not member.bond:
-        raise BadArgument("--hosting needs a bonded miner: pass --bond or --no-hosting")
-    relay_settings(member.relay)
-    _check_enclave(member)
-    return member
-
-
-def _check_enclave(member: Member) -> None:
-    """Check the machine and warn now, because the node runs in the background."""
-    check_enclave_options(
-        enclave=member.enclave,
-        pccs=member.pccs or None,
-        registers=member.register_enclave,
-        has_bond=member.bond,
-    )
-    if member.enclave:
-        plan_launch(usable_cores(member.cores))
-        if member.register_enclave:
-            warn(PPID_NOTICE)

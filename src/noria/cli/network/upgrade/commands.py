@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
 from noria.cli.network.folder import AnyDirOption, find_folder
-from noria.cli.shared.help import examples
+from noria.cli.network.output import printer
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output
 from noria.node.devnet.layout import has_network
+from noria.operate.network.upgrade.choosing import ScheduleChange
 from noria.operate.network.upgrade.local import upgrade_local
 from noria.operate.network.upgrade.single import upgrade_folder
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.text import one_line
 from noria.primitives.times import DAY_SECONDS, format_iso_time
 
 network_app = typer.Typer()
@@ -34,46 +40,54 @@ YesOption = Annotated[
 ]
 
 
-@network_app.command(
+@command(
+    network_app,
     "upgrade",
-    epilog=examples(
-        "noria network upgrade", f"noria network upgrade --at {_TIME}", "noria network upgrade --cancel"
-    ),
+    examples=[
+        "noria network upgrade",
+        f"noria network upgrade --at {_TIME}",
+        "noria network upgrade --cancel",
+    ],
 )
 def upgrade_network(
     at: AtOption = None,
     cancel: CancelOption = False,
     given: AnyDirOption = None,
     yes: YesOption = False,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output:
     """Adopt the hard forks that this version of Noria knows and the network lacks.
 
     Each member of a group runs this once, also if the chain has halted. The command takes the time that
     another member has, or else picks one, and restarts the node. It is safe to interrupt and to repeat it.
     """
     seconds = _seconds(at, cancel)
+    report = printer(json_output)
     folder, member = find_folder(given)
     if member is not None:
         from noria.operate.network.upgrade.group import upgrade_member
 
-        upgrade_member(folder, member, seconds, cancel=cancel, is_sure=yes)
+        confirm = partial(confirm_resync, is_sure=yes)
+        change = upgrade_member(folder, member, seconds, report, confirm, cancel=cancel)
     elif has_network(folder):
-        upgrade_local(folder, seconds, cancel=cancel)
+        change = upgrade_local(folder, seconds, report, cancel=cancel)
     else:
         raise OperationError(
             f"found no network {'on this machine' if given is None else f'in {given}'}: pass its folder with"
             " --dir, or use `noria chain upgrade` for a single node. A machine that only sends jobs needs no"
             " upgrade"
         )
+    return _output(change)
 
 
-@chain_app.command("upgrade", epilog=examples(f"noria chain upgrade --data-dir ./node --at {_TIME}"))
+@command(chain_app, "upgrade", examples=[f"noria chain upgrade --data-dir ./node --at {_TIME}"])
 def upgrade_chain(
     data_dir: Annotated[Path, typer.Option(help="Folder of a stopped node or miner.")],
     at: AtOption = None,
     cancel: CancelOption = False,
     yes: YesOption = False,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output:
     """Schedule the hard forks that this version of Noria knows and a stopped node's chain lacks.
 
     All nodes of the chain need the same time. Members of a group use `noria network upgrade` instead.
@@ -81,7 +95,28 @@ def upgrade_chain(
     seconds = _seconds(at, cancel)
     if seconds is None and not cancel:
         raise BadArgument(f"--at is missing: pass the time that all nodes of the chain use, such as {_TIME}")
-    upgrade_folder(data_dir, seconds, is_sure=yes)
+    confirm = partial(confirm_resync, is_sure=yes)
+    return _output(upgrade_folder(data_dir, seconds, printer(json_output), confirm))
+
+
+def confirm_resync(reason: str, *, is_sure: bool = False) -> None:
+    """Raise `OperationError` unless the user agrees to delete a node's blocks and states."""
+    if is_sure:
+        return
+    text = (
+        f"{reason}. This node must delete its blocks and states and sync again. It keeps its keys, its work"
+        " and its signing record, but transactions that only it knows are lost"
+    )
+    if not sys.stdin.isatty():
+        raise BadArgument(f"{text}; to do that, add --yes")
+    if not typer.confirm(one_line(f"warning: {text}. Delete the blocks?"), err=True):
+        raise OperationError("nothing was changed or deleted")
+
+
+def _output(change: ScheduleChange) -> Output:
+    """Return the result for ``--json``. The upgrade's reports are its text."""
+    spec = change.after
+    return Output("", {"name": spec.name, "forks": dict(spec.forks), "changed": spec != change.before})
 
 
 def _seconds(at: str | None, cancel: bool) -> int | None:

@@ -1,4 +1,4 @@
-"""The steps of `noria network create`."""
+"""Creates a group: the first machine runs a lobby, in which the founders agree on the genesis."""
 
 from __future__ import annotations
 
@@ -6,19 +6,17 @@ import asyncio
 import os
 import re
 import secrets
-import select
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from noria.cli.network.group.options import MemberOptions
-from noria.cli.network.output import Progress, say
 from noria.node.group.invitation import KEY_BYTES, GroupKeys, new_code
 from noria.node.group.inviter import POLL_SECONDS
 from noria.node.group.issued import Issued, IssuedInvitations, id_of
@@ -29,62 +27,64 @@ from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.log import last_lines
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
-from noria.operate.network.group.folder import (
-    OUTPUT,
-    Member,
-    command_for,
-    find_member,
-    has_chain,
-    require_unused,
-)
+from noria.operate.network.group.folder import OUTPUT, Member, find_member, has_chain, require_unused
 from noria.operate.network.group.inviting import describe
 from noria.operate.network.group.service import NORIA
+from noria.operate.reports import Progress, Report
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Hash32
 from noria.work.runtimes import RuntimeProblem, installed
 
 
-def create_member(
-    name: str,
-    machines: int | None,
-    options: MemberOptions,
-    *,
-    science: bool,
-    programs: tuple[Hash32, ...] | None,
-) -> None:
-    """Create the group unless it exists, apply the options, and start this machine's node."""
+@dataclass(frozen=True, slots=True)
+class LobbyPlan:
+    """When a new group starts, and with which programs.
+
+    Attributes
+    ----------
+    machines
+        The number of founders to wait for, including this machine. None waits for `should_start`.
+    wait_seconds
+        The longest wait for the start.
+    programs
+        The programs that the oracle's reporters run.
+    should_start
+        Tells without blocking whether the user wants to start with the machines that have joined.
+    """
+
+    machines: int | None
+    wait_seconds: float
+    programs: tuple[Hash32, ...] = ()
+    should_start: Callable[[], bool] = lambda: False
+
+
+def find_creator(
+    given: Path | None, name: str, machines: int | None, *, science: bool
+) -> tuple[Path, Member]:
+    """Return the folder of a group's creator and its saved or first settings, or raise `BadArgument`."""
     if not re.fullmatch(NAME, name):
         raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
     if machines is not None and machines > FOUNDERS_MAX:
         raise BadArgument(f"--machines {machines} is above {FOUNDERS_MAX}: the others can join later")
-    folder, saved = find_member(options.folder)
+    folder, saved = find_member(given)
     if saved is None or not saved.is_creator or saved.name != name:
         require_unused(folder, saved)
         saved = Member(name, "", is_creator=True)
     if science and not saved.science and has_chain(folder):
         raise BadArgument(f"{name} was created without --science: create a new group with another --dir")
-    member = options.apply(saved, science=science or None)
-    if has_chain(folder):
-        if member != saved:
-            member = _reconfigure(folder, member)
-        process.change_reporter_programs(folder, programs)
-        if first_invitation(folder, member) is None:
-            say(f"{name} exists already. To invite other machines, run {command_for('invite', folder)}.")
-        else:
-            line = member.invitation().line
-            say(f"{name} exists already. Other machines can run: {member.join_command(line)}")
-    elif machines is None and not sys.stdin.isatty():
-        raise BadArgument("there is no terminal on which to press Enter: pass --machines N")
-    else:
-        if member.science:
-            say("Preparing python-science. The first time, this takes several minutes.")
-            install_science()
-        with MineFolder(folder) as home:
-            member = asyncio.run(create_group(home, member, machines, options.wait_seconds, programs or ()))
-    process.start(folder, member, foreground=options.foreground)
+    return folder, saved
 
 
-def _reconfigure(folder: Path, member: Member) -> Member:
+def create_member(folder: Path, member: Member, plan: LobbyPlan, report: Report) -> Member:
+    """Found a group, and return the creator's settings for `process.start`."""
+    if member.science:
+        report("info", "Preparing python-science. The first time, this takes several minutes.")
+        install_science()
+    with MineFolder(folder) as home:
+        return asyncio.run(create_group(home, member, plan, report))
+
+
+def reconfigure(folder: Path, member: Member, report: Report) -> Member:
     """Stop the node and store new settings, if their ports are free."""
 
     async def save(home: MineFolder) -> Member:
@@ -92,19 +92,13 @@ def _reconfigure(folder: Path, member: Member) -> Member:
             own.save(member.name)
         return own.member
 
-    process.stop_for_restart(folder)
+    process.stop_for_restart(folder, report)
     with MineFolder(folder) as home:
         return asyncio.run(save(home))
 
 
-async def create_group(
-    home: MineFolder,
-    member: Member,
-    machines: int | None,
-    wait_seconds: float,
-    programs: tuple[Hash32, ...] = (),
-) -> Member:
-    """Run the lobby until it has `machines` founders or the user presses Enter, and store the genesis."""
+async def create_group(home: MineFolder, member: Member, plan: LobbyPlan, report: Report) -> Member:
+    """Run the lobby until the plan lets the group start, and store the genesis."""
     with _installing_runtime(home.path / OUTPUT) as has_runtime:
         async with Candidate(home, member) as own:
             issued = IssuedInvitations(home.path)
@@ -123,20 +117,25 @@ async def create_group(
                 member.name,
                 keys,
                 own.seat,
-                say,
+                partial(report, "info"),
                 issued,
                 science=science,
                 native=member.is_native,
-                reporter_programs=programs,
+                reporter_programs=plan.programs,
             )
             async with await lobby.open(own.rpc_listener):
-                say(f"This machine is {invitation.host}. On each other machine of the group, run:")
-                print(f"\n    {member.join_command(invitation.line)}\n", flush=True)
-                say(f"{describe(first)} Machines that join before the start share the group's money.")
-                if machines is None:
-                    say("Press Enter to start with the machines that have joined; others can join later.")
+                report("info", f"This machine is {invitation.host}. On each other machine of the group, run:")
+                report("block", f"\n    {member.join_command(invitation.line)}\n")
+                report(
+                    "info", f"{describe(first)} Machines that join before the start share the group's money."
+                )
+                if plan.machines is None:
+                    report(
+                        "info",
+                        "Press Enter to start with the machines that have joined; others can join later.",
+                    )
                 await own.run_first_work()
-                await _gather(lobby, own, machines, has_runtime, wait_seconds)
+                await _gather(lobby, own, plan, has_runtime, report)
     return own.member
 
 
@@ -147,15 +146,14 @@ def first_invitation(folder: Path, member: Member) -> Issued | None:
 
 
 async def _gather(
-    lobby: Lobby, own: Candidate, machines: int | None, has_runtime: Callable[[], bool], wait_seconds: float
+    lobby: Lobby, own: Candidate, plan: LobbyPlan, has_runtime: Callable[[], bool], report: Report
 ) -> None:
-    end = time.monotonic() + wait_seconds
-    progress = Progress()
+    machines = plan.machines
+    end = time.monotonic() + plan.wait_seconds
+    progress = Progress(report)
     host = own.seat.machine.name
     while True:
-        if machines is None and select.select([sys.stdin], [], [], 0)[0]:
-            if not sys.stdin.readline():
-                raise OperationError("the input ended before Enter: run this again, or pass --machines N")
+        if machines is None and plan.should_start():
             machines = 1
         is_installed = has_runtime()
         if machines is None:
@@ -170,8 +168,9 @@ async def _gather(
             progress(lobby.reason)
         if time.monotonic() > end:
             raise OperationError(
-                f"still {lobby.reason} after {wait_seconds:g} s: check that the others can reach ports "
-                f"{own.member.rpc_port} and {own.member.port} of this machine, then run this command again"
+                f"still {lobby.reason} after {plan.wait_seconds:g} s: check that the others can reach "
+                f"ports {own.member.rpc_port} and {own.member.port} of this machine, then run this "
+                "command again"
             )
         await asyncio.sleep(POLL_SECONDS)
 

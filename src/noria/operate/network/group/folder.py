@@ -61,7 +61,7 @@ class Member(msgspec.Struct, frozen=True):
     bond
         Whether the miner registers with a bond.
     oracle
-        The result of `noria.cli.mining.oracle.OracleOptions.settings`.
+        The settings of `NodeConfig` that begin with ``oracle``.
     checkpoint, full
         Where the node starts, as the last `join` command has chosen. An empty `checkpoint` means any.
     science
@@ -73,7 +73,7 @@ class Member(msgspec.Struct, frozen=True):
     invited_by
         This machine's latest invitation, with its issuer's IP address; empty if it has no issuer.
     native
-        The result of `noria.cli.mining.native.NativeOptions.settings`. Only it holds the owner's consent.
+        The settings of `NodeConfig` that begin with ``native``. Only they hold the owner's consent.
     has_native_peers
         Whether the machine that invited this one called the group native.
     hosting
@@ -210,6 +210,15 @@ def running_pid(folder: Path) -> int | None:
 def command_for(verb: str, folder: Path) -> str:
     """Return a `noria network` command for a folder, quoted for a message."""
     return f"`noria network {verb}{'' if folder == group_folder() else f' --dir {folder}'}`"
+
+
+def require_chain(folder: Path, member: Member) -> None:
+    """Raise `OperationError` unless the member has finished creating or joining its group."""
+    if not has_chain(folder):
+        again = f"create {member.name}" if member.is_creator else "join INVITATION"
+        raise OperationError(
+            f"{member.name} has not started here yet: run {command_for(again, folder)} again"
+        )
 
 
 def require_unused(folder: Path, saved: Member | None) -> None:

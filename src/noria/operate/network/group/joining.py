@@ -1,14 +1,12 @@
-"""The steps of `noria network join`."""
+"""Joins a group, as a founder or after its start."""
 
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 from msgspec.structs import replace
 
-from noria.cli.network.group.options import MemberOptions
-from noria.cli.network.output import Progress, say
-from noria.cli.shared.output import warn
 from noria.node.group.errors import GroupError, NoAnswer
 from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter
@@ -16,13 +14,19 @@ from noria.node.programs.science import require_science_memory
 from noria.operate.miner.folder import MineFolder
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
-from noria.operate.network.group.folder import Member, find_member, has_chain, require_unused
+from noria.operate.network.group.folder import Member, has_chain, load_member, require_unused
 from noria.operate.network.group.using import replace_invitation
+from noria.operate.reports import Progress, Report
 
 
-def join_member(invited: Invitation, options: MemberOptions, **settings: object) -> None:
-    """Join the group or resume, and start this machine's node. `settings` are further fields of `Member`."""
-    folder, saved = find_member(options.folder)
+def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -> Member:
+    """Return the settings with which a folder follows an invitation.
+
+    Raises
+    ------
+    BadArgument
+        If the folder holds another group.
+    """
     member = saved
     if saved is not None and invited.code not in (saved.code, saved.invited_by.partition("/")[2]):
         member = asyncio.run(with_invitation(saved, invited)) if has_chain(folder) else None
@@ -30,12 +34,18 @@ def join_member(invited: Invitation, options: MemberOptions, **settings: object)
             require_unused(folder, saved)
         elif member != saved:
             replace_invitation(member)
-    member = options.apply(member or Member("", invited.code), **settings)
-    if member != saved or not process.has_peers(folder, member):
-        process.stop_for_restart(folder)
-        with MineFolder(folder) as home:
-            member = asyncio.run(join_group(home, member, invited, options.wait_seconds))
-    process.start(folder, member, foreground=options.foreground)
+    return member or Member("", invited.code)
+
+
+def join_member(
+    folder: Path, member: Member, invited: Invitation, wait_seconds: float, report: Report
+) -> Member:
+    """Join a group unless the node is connected with these settings. Return those for `process.start`."""
+    if member == load_member(folder) and process.has_peers(folder, member):
+        return member
+    process.stop_for_restart(folder, report)
+    with MineFolder(folder) as home:
+        return asyncio.run(join_group(home, member, invited, wait_seconds, report))
 
 
 async def with_invitation(member: Member, invitation: Invitation) -> Member | None:
@@ -46,7 +56,9 @@ async def with_invitation(member: Member, invitation: Invitation) -> Member | No
     return replace(member, invited_by=inviter.issuer_line() or member.invited_by)
 
 
-async def join_group(home: MineFolder, member: Member, invitation: Invitation, wait_seconds: float) -> Member:
+async def join_group(
+    home: MineFolder, member: Member, invitation: Invitation, wait_seconds: float, report: Report
+) -> Member:
     """Store the group's specification and peers, as a founder if its lobby is still open."""
     async with Candidate(home, member) as own:
         # Refuse connections at once, in case the invitation names this machine.
@@ -57,15 +69,18 @@ async def join_group(home: MineFolder, member: Member, invitation: Invitation, w
         inviter = Inviter(invitation, keys, member.host)
         try:
             async with inviter:
-                await _check(inviter, own)
+                await _check(inviter, own, report)
         except NoAnswer as error:
             if not is_member:
                 raise
-            warn(f"{error}; this machine now tries the members that it knows")
+            report("warning", f"{error}; this machine now tries the members that it knows")
             own.save(member.name)
             return own.member
         if inviter.welcome.native and not own.member.is_native:
-            say("The group runs native code. This machine runs none, unless you repeat this with --native.")
+            report(
+                "info",
+                "The group runs native code. This machine runs none, unless you repeat this with --native.",
+            )
         own.member = replace(own.member, has_native_peers=inviter.welcome.native)
         if line := inviter.issuer_line():
             own.member = replace(own.member, group_key=inviter.group_keys().key, invited_by=line)
@@ -76,18 +91,18 @@ async def join_group(home: MineFolder, member: Member, invitation: Invitation, w
                 f"{inviter} is founding a new chain, but {home.path} holds one: pass a new --dir"
             )
         else:
-            await _found(inviter, own, wait_seconds)
+            await _found(inviter, own, wait_seconds, report)
     return own.member
 
 
-async def _check(inviter: Inviter, own: Candidate) -> None:
+async def _check(inviter: Inviter, own: Candidate, report: Report) -> None:
     running = inviter.welcome.running
     machine = inviter.welcome.machine
     if problem := inviter.version_problem():
         # Founders must compute the same genesis. Later, the members can upgrade one by one.
         if running is None:
             raise GroupError(problem)
-        warn(problem)
+        report("warning", problem)
     if problem := inviter.clock_problem():
         raise GroupError(problem)
     if own.seat.machine.peer_id == machine.peer_id:
@@ -99,8 +114,8 @@ async def _check(inviter: Inviter, own: Candidate) -> None:
     await inviter.check_peer_port()
 
 
-async def _found(inviter: Inviter, own: Candidate, wait_seconds: float) -> None:
-    progress = Progress()
+async def _found(inviter: Inviter, own: Candidate, wait_seconds: float, report: Report) -> None:
+    progress = Progress(report)
     own.save(inviter.welcome.group)
     progress("running this machine's first work")
     await own.run_first_work()

@@ -1,36 +1,37 @@
-"""The steps before a member's keys are deleted: asking about their money, and ending their votes."""
+"""Leaves a group: finds the money that a member's keys control, ends their votes, and deletes them."""
 
 from __future__ import annotations
 
 import asyncio
 import re
-import sys
+import shutil
 import time
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final
 
-import typer
-
 from noria.bindings.access import ChainAccessError
 from noria.childchain.hub.views import read_child, read_count, read_owed
-from noria.cli.network.output import Progress
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.saved_network import forget_network, load_network
 from noria.client.wallet import wallet_folder
 from noria.client.wallet_jobs import find_jobs
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
-from noria.operate.miner.folder import ACCOUNT, read_account
+from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account
 from noria.operate.miner.leaving import leave_registry, send_command
 from noria.operate.miner.registration import read_bond
+from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid
+from noria.operate.reports import Progress, Report
 from noria.oracle.hub import views as oracle
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import OperationError
 from noria.primitives.hexes import parse_data
 from noria.primitives.keys import PrivateKey
-from noria.primitives.text import one_line
 from noria.primitives.times import format_duration
 from noria.primitives.types import NOR, Address
 
@@ -44,22 +45,22 @@ LEAVING_EPOCHS: Final = 10
 POLL_SECONDS: Final = 1.0
 
 
+Connect = Callable[[str], AbstractAsyncContextManager[RpcAccess]]
+"""Opens the connection that sends a leaving miner's transactions to the node at a URL."""
+
+
 class StillVoting(OperationError):
     """A miner could not leave the voting set. The message gives the reason."""
 
 
-def confirm_loss(folder: Path, member: Member) -> None:
-    """Raise `OperationError` unless the folder's keys control no money or the user gives it up."""
+def describe_loss(folder: Path, member: Member) -> str:
+    """Say what deleting the folder's keys would lose, and how to keep it; empty if they control no money."""
     if not has_chain(folder) or not (stake := _at_stake(folder, member)):
-        return
+        return ""
     remedy = f"`noria miner exit --dir {folder}` and follow its steps"
     if only_balance := re.fullmatch(r"the balance of (0x\w+) of [^,]+", stake):
         remedy = send_command(folder, only_balance[1])
-    text = f"deleting the keys in {folder} loses {stake}. To keep the money, run {remedy} first"
-    if not sys.stdin.isatty():
-        raise BadArgument(f"{text}; to give it up, add --yes")
-    if not typer.confirm(one_line(f"warning: {text}. Delete the keys anyway?"), err=True):
-        raise OperationError("nothing was stopped or deleted")
+    return f"deleting the keys in {folder} loses {stake}. To keep the money, run {remedy} first"
 
 
 def _at_stake(folder: Path, member: Member) -> str:
@@ -114,7 +115,39 @@ async def holdings(access: RpcAccess, account: Address) -> list[str]:
     return found
 
 
-def leave_voting_set(folder: Path, member: Member) -> str:
+def remove_member(
+    folder: Path, member: Member, report: Report, *, force: bool = False, connect: Connect = RpcAccess
+) -> str:
+    """Leave the voting set, stop the node, and delete its folder. Consult `describe_loss` first.
+
+    Return why the others will miss the miner's votes, or an empty string if they will not.
+
+    Raises
+    ------
+    OperationError
+        If the miner could not leave the voting set in time, unless `force` is set. Nothing is then deleted.
+    """
+    try:
+        absence = leave_voting_set(folder, member, report, connect)
+    except StillVoting as error:
+        if not force:
+            raise OperationError(
+                f"the miner has not left the voting set ({error}), so nothing was deleted: start the members"
+                " that are away and repeat this command, or add --yes"
+            ) from None
+        absence = str(error)
+    process.stop(folder)
+    with MineFolder(folder):
+        shutil.rmtree(folder)
+    saved = load_network()
+    if saved is not None and (
+        saved.invitation.endswith(member.code) or saved.invitation == member.invited_by
+    ):
+        forget_network()
+    return absence
+
+
+def leave_voting_set(folder: Path, member: Member, report: Report, connect: Connect = RpcAccess) -> str:
     """Unbond a member's miner, and wait while its votes still count.
 
     Return why the others will miss its votes, or an empty string if they will not.
@@ -129,23 +162,24 @@ def leave_voting_set(folder: Path, member: Member) -> str:
     if running_pid(folder) is None:
         return "its node is stopped"
     try:
-        return asyncio.run(_leave(member.url, read_account(folder)))
+        return asyncio.run(_leave(member.url, read_account(folder), report, connect))
     except (AccountError, ChainAccessError, OperationError) as error:
         raise StillVoting(str(error)) from None
 
 
-async def _leave(url: str, account: PrivateKey) -> str:
+async def _leave(url: str, account: PrivateKey, report: Report, connect: Connect) -> str:
     async with RpcAccess(url) as access:
         epoch_seconds = access.facts.epoch_seconds
         if time.time() - (await access.head()).timestamp > STILL_EPOCHS * epoch_seconds:
             return "its node has no recent block"
         voters = await _voters(access)
-        progress = Progress()
+        progress = Progress(report)
         if voters == {account.address}:
             return ""
         if (bond := await read_bond(access, account.address)) is not None and bond.wei:
             progress("unbonding this machine's miner")
-            await leave_registry(url, account)
+            async with connect(url) as paying:
+                await leave_registry(paying, account, report)
         limit_seconds = LEAVING_EPOCHS * epoch_seconds
         end = time.monotonic() + limit_seconds
         usual = format_duration(limit_seconds / 2)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -12,7 +12,6 @@ from typing import Final
 import msgspec
 import structlog
 
-from noria.cli.shared.node_options import relay_settings
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
 from noria.node.group.issued import IssuedInvitations
@@ -21,11 +20,12 @@ from noria.node.group.payer import Payer
 from noria.node.group.ports import listen
 from noria.node.group.reception import Reception
 from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.events import EventReporter
+from noria.operate.miner.events import WARNING_EVENT, Event, EventReporter
 from noria.operate.miner.folder import PID, MineFolder, write_private
 from noria.operate.miner.network import NetworkTarget
 from noria.operate.miner.node import MinerNode, node_config
 from noria.operate.miner.options import MiningOptions, usable_cores
+from noria.operate.miner.settings import relay_settings
 from noria.operate.network.group.folder import STATE, Member, NodeState
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -40,13 +40,12 @@ SUMMARY_SECONDS: Final = 300.0
 _log = structlog.get_logger(__name__)
 
 
-class _StateReporter(EventReporter):
+class _StateRecorder:
     """Logs events, and records the start-up for the command that waits for it."""
 
-    def __init__(self, folder: Path, *, is_quiet: bool) -> None:
-        super().__init__(as_json=False)
+    def __init__(self, folder: Path, on_event: Callable[[Event], None] | None) -> None:
         self._folder = folder
-        self._is_quiet = is_quiet
+        self._on_event = on_event
         self._was_paid = False
         self.record(NodeState())
 
@@ -54,20 +53,17 @@ class _StateReporter(EventReporter):
         self._state = state
         write_private(self._folder / STATE, msgspec.json.encode(state))
 
-    def report(self, event: str, text: str, **values: object) -> None:
-        _log.info(f"miner_{event}", text=text)
-        if not self._is_quiet:
-            super().report(event, text, **values)
-        if self._state.event != "registered":
-            step = "alone" if event == "peers" and values["registered"] else event
-            self._was_paid |= event == "faucet"
-            is_funded = self._state.is_funded or (self._was_paid and values.get("what") == "register")
-            self.record(NodeState(step, text, is_funded))
-
-    def warn(self, text: str) -> None:
-        _log.warning("miner_warning", text=text)
-        if not self._is_quiet:
-            super().warn(text)
+    def on_event(self, event: Event) -> None:
+        is_warning = event.name == WARNING_EVENT
+        log = _log.warning if is_warning else _log.info
+        log(f"miner_{event.name}", text=event.text)
+        if self._on_event is not None:
+            self._on_event(event)
+        if not is_warning and self._state.event != "registered":
+            step = "alone" if event.name == "peers" and event.values["registered"] else event.name
+            self._was_paid |= event.name == "faucet"
+            is_funded = self._state.is_funded or (self._was_paid and event.values.get("what") == "register")
+            self.record(NodeState(step, event.text, is_funded))
 
 
 @dataclass
@@ -97,21 +93,25 @@ class _MemberNode(MinerNode):
 
     def started(self, full: FullNode, server: RpcServer) -> None:
         if self.selects_network:
-            select_own_network(self.home.path, self.member, full.chain.rules.genesis_root)
+            root = full.chain.rules.genesis_root
+            select_own_network(self.home.path, self.member, root, lambda _, text: self.reporter.warn(text))
         super().started(full, server)
 
 
-def run_member(folder: Path, member: Member, *, is_quiet: bool) -> None:
-    """Run a member's node until a signal stops it. A quiet node writes only to its folder."""
+def run_member(folder: Path, member: Member, on_event: Callable[[Event], None] | None = None) -> None:
+    """Run a member's node until a signal stops it.
+
+    With `on_event`, the node also becomes this user's network. Otherwise it writes only to its folder.
+    """
     with MineFolder(folder) as home:
         os.chdir(home.path)
-        reporter = _StateReporter(home.path, is_quiet=is_quiet)
+        recorder = _StateRecorder(home.path, on_event)
         write_pid_file(home.path / PID, os.getpid())
         try:
-            _node(home, member, reporter, selects_network=not is_quiet).run()
+            _node(home, member, EventReporter(recorder.on_event), selects_network=on_event is not None).run()
         except Exception as error:
             with suppress(OperationError):
-                reporter.record(NodeState("error", describe(error)))
+                recorder.record(NodeState("error", describe(error)))
             raise
 
 

@@ -8,14 +8,12 @@ import signal
 import subprocess
 import time
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from noria.cli.network.output import Progress, say
-from noria.cli.network.reporter_programs import with_programs
-from noria.cli.shared.output import warn
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
@@ -31,11 +29,14 @@ from noria.operate.network.group.folder import (
     command_for,
     has_chain,
     load_state,
+    require_chain,
     running_pid,
     save_member,
 )
 from noria.operate.network.group.service import Autostart
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
+from noria.operate.network.reporter_programs import with_programs
+from noria.operate.reports import Progress, Report
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
@@ -50,56 +51,50 @@ RELAY_SECONDS: Final = 30.0
 _ROUTINE: Final = ("node", "synced", "faucet")
 
 
-def start(folder: Path, member: Member, *, foreground: bool) -> None:
+@dataclass(frozen=True, slots=True)
+class RunningNode:
+    """A member's node after its start. `miners` is None if no other machine of the group answers."""
+
+    pid: int | None
+    autostart: Autostart
+    miners: int | None
+
+
+def start(folder: Path, member: Member, report: Report) -> RunningNode:
     """Start the node unless it runs, wait until it mines, and select it for this user's clients.
 
     A failure or Ctrl-C stops the node that this call has started.
     """
-    if not has_chain(folder):
-        again = f"create {member.name}" if member.is_creator else "join INVITATION"
-        raise OperationError(
-            f"{member.name} has not started here yet: run {command_for(again, folder)} again"
-        )
-    if foreground:
-        from noria.operate.network.group.node import run_member
-
-        run_member(folder, member, is_quiet=False)
-        return
+    require_chain(folder, member)
     is_ours = running_pid(folder) is None
     try:
         if is_ours and not member.service:
             service.remove(folder)
         if member.service and (host := service.other_host(folder)):
-            warn(f"the node started with the host {host} so far; from now on it starts with this one")
+            report(
+                "warning",
+                f"the node started with the host {host} so far; from now on it starts with this one",
+            )
         autostart = service.register(folder, member.name) if member.service else Autostart.NEVER
-        state = _await(folder, _launch(folder, autostart) if is_ours else None)
+        state = _await(folder, _launch(folder, autostart) if is_ours else None, report)
     except BaseException:
         if is_ours:
             stop(folder)
         raise
     node = Endpoint(member.url)
     root = parse_data(node.call("noria_status")["genesisRoot"])
-    select_own_network(folder, member, root, node.call("noria_nodes"))
+    select_own_network(folder, member, root, report, node.call("noria_nodes"))
     if state.is_funded and is_ours:
-        say(f"Joined {member.name}. The invitation paid the bond. Work can arrive within a minute.")
+        report(
+            "info", f"Joined {member.name}. The invitation paid the bond. Work can arrive within a minute."
+        )
     if member.is_native and state.event != "alone":
-        asyncio.run(admit_own_accounts(folder, member))
-    _report_relays(node)
+        asyncio.run(admit_own_accounts(folder, member, report))
+    _report_relays(node, report)
     for problem in node.call("noria_status").get("storageProblems", ()):
-        warn(problem)
-    restart = {
-        Autostart.AT_BOOT: "It starts again when this machine starts.",
-        Autostart.AT_LOGIN: "After a restart of this machine, it starts again when you log in.",
-        Autostart.NEVER: f"After a restart of this machine, run {command_for('up', folder)}.",
-    }[autostart]
-    if state.event == "alone":
-        warn(f"{state.text}; if their addresses changed, join again with a member's current invitation")
-        if member.science:
-            say("At their first start, the others take minutes to fetch and compile python-science.")
-        say(f"{member.name} is running on this machine and keeps dialling the others. {restart}")
-    else:
-        say(f"{member.name} is running here and has {count_of(miner_count(member.url), 'miner')}. {restart}")
-    say(f"Pages: {member.url}/")
+        report("warning", problem)
+    miners = _report_start(folder, member, state, autostart, report)
+    return RunningNode(running_pid(folder), autostart, miners)
 
 
 def stop(folder: Path) -> None:
@@ -118,14 +113,14 @@ def stop(folder: Path) -> None:
         raise OperationError(f"process {pid} survived SIGKILL: check this machine's disk")
 
 
-def stop_for_restart(folder: Path) -> None:
+def stop_for_restart(folder: Path, report: Report) -> None:
     """Stop the node if it runs, and tell the user why."""
     if running_pid(folder) is not None:
-        say("Stopping this machine's node to set it up again.")
+        report("info", "Stopping this machine's node to set it up again.")
         stop(folder)
 
 
-def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Member:
+def change_native(folder: Path, member: Member, native: dict[str, Any], report: Report) -> Member:
     """Store a member's native settings, and stop its node if they differ from the saved ones."""
     if native == member.native:
         return member
@@ -133,15 +128,15 @@ def change_native(folder: Path, member: Member, native: dict[str, Any]) -> Membe
         raise OperationError(
             "--native needs a bonded miner: repeat `noria network join` with --bond --native"
         )
-    stop_for_restart(folder)
+    stop_for_restart(folder, report)
     save_member(folder, member := replace(member, native=native))
     return member
 
 
-def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None) -> None:
+def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, report: Report) -> None:
     """Store this member's list of reporters' programs, and stop its node if the list is new."""
     if has_chain(folder) and (spec := with_programs(folder / NODE / SPEC_FILE, programs)) is not None:
-        stop_for_restart(folder)
+        stop_for_restart(folder, report)
         save_spec(folder / NODE, spec, replace=True)
 
 
@@ -159,16 +154,43 @@ def miner_count(url: str) -> int:
     return Endpoint(url).quantity("eth_call", call, "latest")
 
 
-def _report_relays(node: Endpoint) -> None:
-    """Wait for the first relay if this machine is behind a router, and print the result."""
-    progress = Progress()
+def _report_start(
+    folder: Path, member: Member, state: NodeState, autostart: Autostart, report: Report
+) -> int | None:
+    """Report that the node runs, and return the number of miners unless it is alone."""
+    restart = {
+        Autostart.AT_BOOT: "It starts again when this machine starts.",
+        Autostart.AT_LOGIN: "After a restart of this machine, it starts again when you log in.",
+        Autostart.NEVER: f"After a restart of this machine, run {command_for('up', folder)}.",
+    }[autostart]
+    miners = None
+    if state.event == "alone":
+        report(
+            "warning",
+            f"{state.text}; if their addresses changed, join again with a member's current invitation",
+        )
+        if member.science:
+            report(
+                "info", "At their first start, the others take minutes to fetch and compile python-science."
+            )
+        report("info", f"{member.name} is running on this machine and keeps dialling the others. {restart}")
+    else:
+        miners = miner_count(member.url)
+        report("info", f"{member.name} is running here and has {count_of(miners, 'miner')}. {restart}")
+    report("info", f"Pages: {member.url}/")
+    return miners
+
+
+def _report_relays(node: Endpoint, report: Report) -> None:
+    """Wait for the first relay if this machine is behind a router, and report the result."""
+    progress = Progress(report)
     end = time.monotonic() + RELAY_SECONDS
     while (found := node.call("noria_status")["reachability"])["state"] == "private":
         if found.get("relays"):
-            say(f"This machine is {found['summary']}.")
+            report("info", f"This machine is {found['summary']}.")
             return
         if time.monotonic() > end:
-            warn(found["problem"] or f"this machine is {found['summary']}")
+            report("warning", found["problem"] or f"this machine is {found['summary']}")
             return
         progress("this machine's port is closed: looking for a relay")
         time.sleep(POLL_SECONDS)
@@ -191,9 +213,9 @@ def _launch(folder: Path, autostart: Autostart) -> subprocess.Popen[bytes] | Non
         )
 
 
-def _await(folder: Path, child: subprocess.Popen[bytes] | None) -> NodeState:
-    """Print the node's progress until it mines, or until it is clear that all other machines are away."""
-    progress = Progress()
+def _await(folder: Path, child: subprocess.Popen[bytes] | None, report: Report) -> NodeState:
+    """Report the node's progress until it mines, or until it is clear that all other machines are away."""
+    progress = Progress(report)
     last = NodeState()
     since = time.monotonic()
     has_run = False

@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
 from noria.cli.job.quotes import ASKED_MAX, read_offers
-from noria.cli.network.output import Progress, say
-from noria.cli.shared.output import warn
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
 from noria.client.providers.light.nodes import NodesTooOld
@@ -30,11 +29,10 @@ from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE, read_account
 from noria.operate.network.group.folder import Member
+from noria.operate.reports import Progress, Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.keys import PrivateKey
-from noria.primitives.times import format_time
 from noria.primitives.types import Wei
 
 RETRY_SECONDS: Final = 1.0
@@ -43,7 +41,32 @@ HANDOVER_TRIES: Final = 30
 """Attempts to reach a machine between the end of its lobby and the start of its node."""
 
 
-def select_own_network(folder: Path, member: Member, genesis_root: bytes, others: Sequence[str] = ()) -> None:
+@dataclass(frozen=True, slots=True)
+class GroupInUse:
+    """The group to which this user's jobs now go.
+
+    Attributes
+    ----------
+    miners, cores
+        The number of miners that have answered, and of their cores.
+    balance
+        The wallet's balance.
+    allowance_left, expires
+        What the invitation can still pay, in wei, and until which Unix time. Both are None if it has no
+        issuer, or if the issuer has refused to pay.
+    """
+
+    name: str
+    miners: int
+    cores: int
+    balance: Wei
+    allowance_left: int | None = None
+    expires: int | None = None
+
+
+def select_own_network(
+    folder: Path, member: Member, genesis_root: bytes, report: Report, others: Sequence[str] = ()
+) -> None:
     """Make this user's clients use the member's own node first, also to fill their wallet."""
     line = Invitation("127.0.0.1", member.rpc_port, member.code).line
     urls = [member.url]
@@ -56,7 +79,7 @@ def select_own_network(folder: Path, member: Member, genesis_root: bytes, others
     try:
         own = Sponsor(tuple(urls), IssuedInvitations(folder).own_key())
     except StoreUnusable as error:
-        warn(str(error))
+        report("warning", str(error))
     fund = member.old_fund(NodeFolder(folder / NODE).specification(None))
     network = GroupNetwork(
         member.name,
@@ -80,33 +103,33 @@ def replace_invitation(member: Member) -> None:
             save_network(replace(saved, invitation=member.invited_by, sponsor=member.sponsor()))
 
 
-async def admit_own_accounts(folder: Path, member: Member) -> None:
+async def admit_own_accounts(folder: Path, member: Member, report: Report) -> None:
     """Have a member's miner and this user's wallet admitted, and warn of each one that is no member."""
 
     async def admit(name: str, key: PrivateKey, sponsors: Sequence[Sponsor] | None) -> None:
         if await is_member(access, key.address):
             return
         if reason := await seek_admission(access, key, sponsors):
-            warn(f"{name} cannot use the native tier: {reason}")
+            report("warning", f"{name} cannot use the native tier: {reason}")
 
     try:
         async with RpcAccess(member.url) as access:
             await admit("this machine's miner", read_account(folder), tuple(filter(None, [member.sponsor()])))
             await admit("your wallet", open_wallet().key, None)
     except (ChainAccessError, WalletError) as error:
-        warn(f"the node runs, but your wallet may be no member: {error}")
+        report("warning", f"the node runs, but your wallet may be no member: {error}")
 
 
-async def use_network(invitation: Invitation, wait_seconds: float) -> None:
-    """Save a group's folder, have the invitation's issuer fill the wallet, and report the miners."""
+async def use_network(invitation: Invitation, wait_seconds: float, report: Report) -> GroupInUse:
+    """Save a group's folder, have the invitation's issuer fill the wallet, and count the miners."""
     keys = GroupKeys(invitation.code)
-    inviter = await _started(invitation, keys, wait_seconds)
+    inviter = await _started(invitation, keys, wait_seconds, report)
     name = inviter.welcome.group
     running = inviter.welcome.running
     assert running is not None
     spec, peers = inviter.running_chain()
     for problem in filter(None, (inviter.clock_problem(), inviter.version_problem())):
-        warn(problem)
+        report("warning", problem)
     await inviter.check_peer_port()
     url = f"http://{inviter.host}:{invitation.port}"
     wallet = open_wallet()
@@ -125,14 +148,19 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
     async with RpcAccess(url) as rpc, AsyncExitStack() as stack:
         light = None
         try:
-            light = await stack.enter_async_context(await LightAccess.open(folder, warn))
+            light = await stack.enter_async_context(
+                await LightAccess.open(folder, partial(report, "warning"))
+            )
         except NodesTooOld:
-            warn("the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this")
+            report(
+                "warning",
+                "the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this",
+            )
         access = light or rpc
         admitting = asyncio.create_task(seek_admission(access, wallet.key, network.sponsors))
         stack.callback(admitting.cancel)
         if (balance := await access.balance(wallet.address)) < FAUCET_WEI // 2:
-            Progress()("the group is filling your wallet")
+            report("waiting", "the group is filling your wallet")
             # The issuer explains a spent allowance itself.
             amount = Wei(min(FAUCET_WEI - balance, left or FAUCET_WEI))
             try:
@@ -147,30 +175,27 @@ async def use_network(invitation: Invitation, wait_seconds: float) -> None:
         # Only a native group waits for the block. The issuer finishes an admission alone.
         await asyncio.wait([admitting], timeout=None if inviter.welcome.native else REQUEST_SECONDS)
         if admitting.done() and (reason := admitting.result()) and inviter.welcome.native:
-            warn(f"your wallet cannot use the native tier: {reason}")
+            report("warning", f"your wallet cannot use the native tier: {reason}")
         offers = (await read_offers(access))[:ASKED_MAX]
         nodes = await rpc.ask("noria_nodes", kind=list[str])
     _save(replace(network, nodes=(url, *nodes), folder=light.url if light else ""))
     if refusal is not None:
         if not balance:
             raise OperationError(f"{name} is saved, but your wallet is empty, and {refusal}")
-        warn(refusal)
+        report("warning", refusal)
     for offer in offers:
         if offer.quote is None:
-            warn(f"miner {checksum_address(offer.terms.miner)} does not answer: {offer.problem}")
+            report("warning", f"miner {checksum_address(offer.terms.miner)} does not answer: {offer.problem}")
     cores = [offer.quote.workers for offer in offers if offer.quote is not None]
-    say(
-        f"{name}: {count_of(len(cores), 'miner')} answer{'s' * (len(cores) == 1)}, "
-        f"{count_of(sum(cores), 'core')}. Your wallet contains {short_amount(balance)}."
-    )
-    if admission is not None and refusal is None:
-        say(f"The invitation can pay {short_amount(left)} more until {format_time(admission.expires)}.")
+    if admission is None or refusal is not None:
+        return GroupInUse(name, len(cores), sum(cores), balance)
+    return GroupInUse(name, len(cores), sum(cores), balance, left, admission.expires)
 
 
-async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float) -> Inviter:
+async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float, report: Report) -> Inviter:
     """Greet the inviting machine, and wait if its lobby is still open."""
     loop = asyncio.get_running_loop()
-    progress = Progress()
+    progress = Progress(report)
     tries = 0
     end = loop.time() + wait_seconds
     while loop.time() < end:

@@ -5,12 +5,21 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import MAX_TIMESTAMP_SECONDS
 from noria.execution.spec.upgrades import cancelled, missing_forks, scheduled, upgrades_of
 from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration, format_iso_time
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleChange:
+    """A chain's specification before and after an upgrade. They are equal if nothing had to change."""
+
+    before: ChainSpec
+    after: ChainSpec
 
 
 def with_time(

@@ -1,4 +1,4 @@
-"""The steps of `noria network upgrade` on a member of a group."""
+"""Changes the forks of a group's member, in agreement with the other members."""
 
 from __future__ import annotations
 
@@ -12,17 +12,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from noria.cli.network.output import Progress, say
-from noria.cli.shared.output import warn
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import missing_forks, upgrades_of
 from noria.node.group.messages import PEERS_MAX
 from noria.operate.miner.folder import NODE, MineFolder, SavedNetwork, saved_settings
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid, save_member
-from noria.operate.network.upgrade.choosing import agreed, outcome, with_time, without_coming
+from noria.operate.network.upgrade.choosing import ScheduleChange, agreed, outcome, with_time, without_coming
 from noria.operate.network.upgrade.members import Answer, ask_members
-from noria.operate.network.upgrade.stored import StoredChain, confirm_resync, one_at_a_time
+from noria.operate.network.upgrade.stored import ConfirmResync, StoredChain, one_at_a_time
+from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.times import DAY_SECONDS, format_iso_time
@@ -32,26 +31,35 @@ HALTED_SECONDS: Final = 3_600
 HALTED_LEAD_SECONDS: Final = 600
 
 
-def upgrade_member(folder: Path, member: Member, seconds: int | None, *, cancel: bool, is_sure: bool) -> None:
+def upgrade_member(
+    folder: Path,
+    member: Member,
+    seconds: int | None,
+    report: Report,
+    confirm_resync: ConfirmResync,
+    *,
+    cancel: bool = False,
+) -> ScheduleChange:
     """Change a member's schedule and leave its node running. `seconds` is the value of ``--at``."""
     if not has_chain(folder):
         raise OperationError(f"{member.name} has not started here yet: finish `create` or `join` first")
     with one_at_a_time(folder):
         chain = StoredChain(folder / NODE)
         if not missing_forks(chain.spec) and not upgrades_of(chain.spec):
-            say(outcome(chain.spec, chain.spec, cancel=cancel))
-            return
-        Progress()("asking the other members for their forks")
+            report("info", outcome(chain.spec, chain.spec, cancel=cancel))
+            return ScheduleChange(chain.spec, chain.spec)
+        report("waiting", "asking the other members for their forks")
         url = None if running_pid(folder) is None else member.url
         answers = asyncio.run(ask_members(chain, saved_settings(folder).bootstrap, url))
         wanted = (
             without_coming(chain.spec, chain.newest_seconds) if cancel else _choose(chain, answers, seconds)
         )
         if wanted != chain.spec:
-            member = _store(folder, member, chain, wanted, answers, is_sure=is_sure)
-        say(outcome(chain.spec, wanted, cancel=cancel))
-        _report_others(wanted, answers, cancel=cancel)
-        process.start(folder, member, foreground=False)
+            member = _store(folder, member, chain, wanted, answers, report, confirm_resync)
+        report("info", outcome(chain.spec, wanted, cancel=cancel))
+        _report_others(wanted, answers, report, cancel=cancel)
+        process.start(folder, member, report)
+    return ScheduleChange(chain.spec, wanted)
 
 
 def default_seconds(newest_seconds: int, now_seconds: float) -> int:
@@ -77,8 +85,8 @@ def _store(
     chain: StoredChain,
     wanted: ChainSpec,
     answers: Sequence[Answer],
-    *,
-    is_sure: bool,
+    report: Report,
+    confirm_resync: ConfirmResync,
 ) -> Member:
     """Stop the node and store the schedule. After a refusal, a node that ran runs again."""
     sources = [answer for answer in answers if answer.spec == wanted]
@@ -91,9 +99,8 @@ def _store(
                 f"{chain.obstacle(wanted)}, and no member that answers has this schedule: start a member that"
                 " has it, or pass a later time with --at"
             )
-        if not is_sure:
-            share = f"{len(sources)} of {count_of(len(answers), 'other member')}"
-            confirm_resync(f"{chain.obstacle(wanted)}, and the new schedule is on {share}")
+        share = f"{len(sources)} of {count_of(len(answers), 'other member')}"
+        confirm_resync(f"{chain.obstacle(wanted)}, and the new schedule is on {share}")
 
     def prepare_resync() -> None:
         nonlocal member
@@ -106,27 +113,30 @@ def _store(
     if chain.is_late_for(wanted):
         confirm()
     was_running = running_pid(folder) is not None
-    Progress()("stopping this machine's node")
+    report("waiting", "stopping this machine's node")
     process.stop(folder)
     try:
         with MineFolder(folder) as home:
             if chain.store(wanted, prepare_resync):
-                say("This machine's blocks and states are deleted. Its node now syncs again.")
+                report("info", "This machine's blocks and states are deleted. Its node now syncs again.")
     except Exception:
         if was_running:
-            process.start(folder, member, foreground=False)
+            process.start(folder, member, report)
         raise
     return member
 
 
-def _report_others(wanted: ChainSpec, answers: Sequence[Answer], *, cancel: bool) -> None:
+def _report_others(wanted: ChainSpec, answers: Sequence[Answer], report: Report, *, cancel: bool) -> None:
     lacking = [answer for answer in answers if answer.spec != wanted]
     for answer in lacking:
         has_more = answer.spec is not None and len(answer.spec.forks) >= len(wanted.forks)
-        warn(f"{answer.name} {answer.problem or ('has another schedule' if has_more else 'lacks the forks')}")
+        report(
+            "warning",
+            f"{answer.name} {answer.problem or ('has another schedule' if has_more else 'lacks the forks')}",
+        )
     if lacking:
         option = "--cancel" if cancel else f"--at {format_iso_time(wanted.forks[-1][1])}"
         step = "On these members" if cancel else "On these members, install this version of Noria and"
-        print(f"{step} run:\n\n    noria network upgrade {option}\n", flush=True)
+        report("block", f"{step} run:\n\n    noria network upgrade {option}\n")
     elif answers:
-        say("All other members have the same schedule.")
+        report("info", "All other members have the same schedule.")

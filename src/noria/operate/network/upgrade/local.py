@@ -1,4 +1,4 @@
-"""The steps of `noria network upgrade` for a local network, whose nodes all change together."""
+"""Changes the forks of a local network, whose nodes all change together."""
 
 from __future__ import annotations
 
@@ -8,22 +8,23 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.cli.network.output import say
-from noria.cli.shared.output import warn
 from noria.consensus.slots import slot_start_seconds
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.operate.network.upgrade.advice import coming_forks, fork_problems
-from noria.operate.network.upgrade.choosing import agreed, outcome, with_time, without_coming
+from noria.operate.network.upgrade.choosing import ScheduleChange, agreed, outcome, with_time, without_coming
 from noria.operate.network.upgrade.stored import StoredChain, one_at_a_time
+from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
 
 LEAD_SECONDS: Final = 60
 
 
-def upgrade_local(folder: Path, seconds: int | None, *, cancel: bool) -> None:
+def upgrade_local(
+    folder: Path, seconds: int | None, report: Report, *, cancel: bool = False
+) -> ScheduleChange:
     """Change the schedule of all nodes, and restart those that ran. `seconds` is the value of ``--at``."""
     network = load_network(folder.absolute())
     with one_at_a_time(network.folder):
@@ -50,19 +51,20 @@ def upgrade_local(folder: Path, seconds: int | None, *, cancel: bool) -> None:
             save_spec(network.folder, wanted, replace=True)
             if active:
                 start_nodes(network, active)
-    say(outcome(own, wanted, cancel=cancel))
+    report("info", outcome(own, wanted, cancel=cancel))
     if not active:
-        say(f"Start the nodes with `noria network up --dir {folder}`.")
+        report("info", f"Start the nodes with `noria network up --dir {folder}`.")
+    return ScheduleChange(own, wanted)
 
 
-def report_forks(network: Network, head_slots: Sequence[int]) -> None:
-    """Print the forks that are to come, and warn of missing ones. `head_slots` are the running nodes'."""
+def report_forks(network: Network, head_slots: Sequence[int], report: Report) -> None:
+    """Report the forks that are to come, and warn of missing ones. `head_slots` are the running nodes'."""
     spec = ChainSpec.load(network.spec, is_stored=True)
     head = slot_start_seconds(spec.parameters, spec.timestamp, max(head_slots)) if head_slots else None
     for line in coming_forks(dict(spec.forks), head):
-        say(line)
+        report("info", line)
     for line in fork_problems(dict(spec.forks), head, f"`noria network upgrade --dir {network.folder}`"):
-        warn(line)
+        report("warning", line)
 
 
 def _refuse(chain: StoredChain, wanted: ChainSpec) -> None:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
-
-import typer
 
 from noria._core import Engine, StoreForeign
 from noria.chain.blocks.store import BlockStore
@@ -21,12 +18,15 @@ from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
 LOCK: Final = "upgrade.lock"
 _NO_SLOT: Final = 1 << 62
+
+
+ConfirmResync = Callable[[str], None]
+"""Receives the reason why a node must delete its blocks and states, and raises to prevent that."""
 
 
 class StoredChain:
@@ -107,15 +107,3 @@ def one_at_a_time(folder: Path) -> Iterator[None]:
         if not try_lock(file):
             raise OperationError(f"another upgrade of {folder} is running: wait until it ends")
         yield
-
-
-def confirm_resync(reason: str) -> None:
-    """Raise `OperationError` unless the user agrees to delete a node's blocks and states."""
-    text = (
-        f"{reason}. This node must delete its blocks and states and sync again. It keeps its keys, its work"
-        " and its signing record, but transactions that only it knows are lost"
-    )
-    if not sys.stdin.isatty():
-        raise BadArgument(f"{text}; to do that, add --yes")
-    if not typer.confirm(one_line(f"warning: {text}. Delete the blocks?"), err=True):
-        raise OperationError("nothing was changed or deleted")

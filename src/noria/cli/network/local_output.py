@@ -1,0 +1,58 @@
+"""What `noria network up` and `status` print about a local network."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from noria.cli.network.output import note
+from noria.cli.shared.output import Output
+from noria.client.providers import saved_network
+from noria.node.devnet.layout import Network
+from noria.operate.miner.events import court_lines, enclave_line
+from noria.primitives.text import one_line
+
+
+def announce(network: Network, folder: Path) -> Output:
+    """Print the next steps for a network that has started, and return its addresses for ``--json``."""
+    if (used := saved_network.load_network()) is not None:
+        note(f"jobs still go to {used.name}: pass --node {folder}, or run `noria network forget`")
+    note(f"pages: {network.nodes[0].rpc_url}/ shows the chain, and `noria web` also your jobs")
+    note(f"other nodes on this machine join with --bootstrap {network.nodes[0].multiaddress}")
+    note(
+        "\nnext steps:\n"
+        "  from noria import Executor             # like ProcessPoolExecutor, but runs on miners\n"
+        "  noria job run script.py --map FILE     # call main(...) once per line of JSON\n"
+        "  noria mine                             # join as a miner and earn NOR\n"
+        "  noria network create NAME              # a network on several machines instead\n"
+        f"see `noria network status --dir {folder}`; stop it with `noria network down --dir {folder}`"
+    )
+    nodes = [
+        {"name": node.name, "rpc": node.rpc_url, "bootstrap": node.multiaddress} for node in network.nodes
+    ]
+    return Output("", {"folder": str(network.folder), "nodes": nodes})
+
+
+def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
+    """Print the results of `node_status` as a table, followed by each node's notices."""
+    print(f"{'node':<9} {'slot':>6} {'height':>6}  {'head':<12} {'justified':>9} {'final':>6} {'peers':>5}  ")
+    for row in rows:
+        if row["head_root"] is None:
+            print(f"{row['name']:<9} {row['problem']}")
+        else:
+            print(
+                f"{row['name']:<9} {row['head_slot']:>6} {row['head_height']:>6}  {row['head_root'][:12]}"
+                f" {row['justified_epoch']:>9} {row['finalized_epoch']:>6} {row['peers']:>5}  {row['rpc']}"
+            )
+    for row in rows:
+        for problem in row["storage_problems"]:
+            print(f"{row['name']:<9} {one_line(problem)}")
+        if enclave := row["enclave"]:
+            print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
+        for line in court_lines(row["jury"], row["paused"]):
+            print(f"{row['name']:<9} {line}")
+        if gateway := row["gateway"]:
+            print(f"{row['name']:<9} gateway: {gateway.replace('{name}', 'NAME')}")
+        if oracle := row["oracle"]:
+            print(f"{row['name']:<9} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")

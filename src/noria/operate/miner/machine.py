@@ -1,0 +1,31 @@
+"""Checks that this machine can run an enclave or a jail, before a miner promises either."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from noria.enclave.image_tools import EnclaveUnavailable
+from noria.enclave.machine import plan_launch
+from noria.primitives.errors import OperationError, bad_argument
+
+
+def check_enclave_machine(cores: int, *, is_local: bool) -> None:
+    """Raise `OperationError` if this machine cannot run an enclave."""
+    try:
+        plan_launch(cores)
+    except EnclaveUnavailable as error:
+        simulate = "; to simulate one, create the network with `noria network up --enclaves`"
+        raise OperationError(f"{error}{simulate if is_local else ''}") from None
+
+
+def try_jail(settings: Mapping[str, Any], keys: Path) -> None:
+    """Start a jail that hides the folder `keys`, or raise `BadArgument` or `JailUnavailable`."""
+    from noria.native.machine import Machine, MachineSettings
+
+    paths = tuple(map(Path, settings.get("native_paths", ())))
+    pythons = tuple(map(Path, settings.get("native_pythons", ())))
+    with tempfile.TemporaryDirectory(prefix="noria-") as folder, bad_argument(ValueError):
+        Machine(MachineSettings(Path(folder), 1, 1 << 30, 1 << 30, paths, pythons, (keys,)), None).close()

@@ -1,0 +1,120 @@
+"""The state of a group, in the form of ``noria network status --json``."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.members import is_member, read_members, read_retired
+from noria.client.providers.endpoint import Endpoint
+from noria.client.providers.network_access import finality_problem, open_access
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.saved_network import GroupNetwork
+from noria.client.wallet import wallet_address
+from noria.execution.spec.chain_spec import SpecError
+from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.folder import NODE
+from noria.operate.network.disk import disk_use
+from noria.operate.network.group import process, service
+from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
+from noria.operate.network.upgrade.advice import fork_problems
+from noria.operate.reports import Report
+from noria.primitives.addresses import checksum_address
+from noria.primitives.disk.storage_faults import write_problem
+from noria.primitives.errors import OperationError
+
+
+def member_status(folder: Path, member: Member) -> dict[str, Any]:
+    """Return the group's state as this machine's node sees it."""
+    pid = running_pid(folder)
+    state = load_state(folder)
+    found: dict[str, Any] = {"name": member.name, "running": pid is not None, "pid": pid, "problems": []}
+    found["native"] = member.runs_native
+    if not has_chain(folder):
+        found["problems"] = ["the network has not started: repeat `create` or `join` unless it is waiting"]
+    elif pid is None:
+        reason = f" ({state.text})" if state.event == "error" else ""
+        found["problems"] = [f"the node has stopped{reason}: start it with {command_for('up', folder)}"]
+        found["problems"] += filter(None, [write_problem(folder)])
+    else:
+        try:
+            found |= _ask(member.url)
+            found["disk"] = disk_use(member.url)
+        except OperationError as error:
+            found["problems"] = [str(error)]
+        if state.event != "registered":
+            found["problems"].append(state.text)
+    if has_chain(folder):
+        # The node itself reports a damaged specification.
+        with suppress(SpecError):
+            found["forks"] = dict(NodeFolder(folder / NODE).specification(None).forks)
+            command = f"{command_for('upgrade', folder)} on each member"
+            found["problems"] += fork_problems(found["forks"], found.get("head_seconds"), command)
+    if host := service.other_host(folder):
+        found["problems"].append(
+            f"systemd starts the node only on the host {host}, and this one has another name: if the machine "
+            f"was renamed, run {command_for('up', folder)}"
+        )
+    return found
+
+
+def user_status(network: GroupNetwork, report: Report) -> dict[str, Any]:
+    """Return the group's state on a machine that has saved it, but has no node."""
+    found: dict[str, Any] = {"name": network.name, "running": False, "pid": None}
+    found |= _ask(asyncio.run(_answering_url(report)))
+    command = "`noria network upgrade` on each member"
+    found["problems"] += fork_problems(found["forks"], found["head_seconds"], command)
+    return found
+
+
+async def _answering_url(report: Report) -> str:
+    access = await open_access(None, partial(report, "warning"))
+    try:
+        if problem := await finality_problem(access):
+            report("warning", problem)
+        return access.url
+    finally:
+        await access.close()
+
+
+def _ask(url: str) -> dict[str, Any]:
+    node = Endpoint(url)
+    at = node.call("noria_status")
+    miners = process.miner_count(url)
+    peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
+    head = node.call("eth_getBlockByNumber", "latest", False)
+    return {
+        "rpc": url,
+        "miners": miners,
+        "members": asyncio.run(_members(url)),
+        "peers": sorted(peers),
+        "head_height": at["headHeight"],
+        "head_root": at["headRoot"],
+        "head_seconds": None if at["syncing"] else int(head["timestamp"], 16),
+        "forks": at.get("forks", {}),
+        "epoch": at["epoch"],
+        "finalized_epoch": at["finalised"]["epoch"],
+        "bootstrap": at["addresses"],
+        "enclave": at.get("enclave"),
+        "oracle": at.get("oracle"),
+        "reachability": at.get("reachability", {}),
+        "problems": at["problems"],
+    }
+
+
+async def _members(url: str) -> dict[str, Any] | None:
+    """Return the members among the miners and the wallet, and who has retired; None without the fork."""
+    with suppress(ChainAccessError):
+        async with RpcAccess(url) as access:
+            if (miners := await read_members(access)) is not None:
+                has_wallet = (wallet := wallet_address()) is not None and await is_member(access, wallet)
+                return {
+                    "miners": list(map(checksum_address, miners)),
+                    "wallet": has_wallet,
+                    "retired": list(map(checksum_address, await read_retired(access) or ())),
+                }
+    return None

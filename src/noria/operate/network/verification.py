@@ -1,0 +1,72 @@
+"""Replays a node's stored chain, and counts what the replay has checked."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.node.storage.verify import NothingToVerify, Verified, verify_chain
+from noria.operate.reports import Report
+
+PROGRESS_SECONDS: Final = 2.0
+
+
+@dataclass(slots=True)
+class Verification:
+    """The totals of a replay.
+
+    Attributes
+    ----------
+    last
+        The last block that was verified.
+    blocks, certificates, paid
+        All valid blocks, those with a certificate, and those that name paid work that nodes cannot repeat.
+    runs, fuel
+        The certificates that were re-executed, and their fuel.
+    seconds
+        The replay's duration.
+    """
+
+    last: Verified
+    blocks: int = 0
+    certificates: int = 0
+    paid: int = 0
+    runs: int = 0
+    fuel: int = 0
+    seconds: float = 0.0
+
+    @property
+    def grants(self) -> int:
+        """The number of blocks that were won by grant."""
+        return self.blocks - self.certificates - self.paid
+
+    def add(self, found: Verified) -> None:
+        """Count the next block."""
+        self.last = found
+        self.blocks += 1
+        self.certificates += found.block.certificate is not None
+        self.paid += found.block.paid_batch is not None
+        if found.outcome is not None:
+            self.runs += 1
+            self.fuel += found.outcome.fuel
+
+
+async def verify_stored(
+    data_dir: Path, height: int | None, programs: list[Path], report: Report
+) -> Verification:
+    """Run `verify_chain` to its end. Raise its errors, or `NothingToVerify` if the chain has no blocks."""
+    begun = time.monotonic()
+    last_report = begun
+    totals: Verification | None = None
+    async for found in verify_chain(data_dir, height=height, programs=programs):
+        totals = totals or Verification(found)
+        totals.add(found)
+        if time.monotonic() - last_report > PROGRESS_SECONDS:
+            last_report = time.monotonic()
+            report("note", f"block {found.stored.height}, slot {found.stored.slot}")
+    if totals is None:
+        raise NothingToVerify(f"{data_dir} contains only the genesis block: there is nothing to verify yet")
+    totals.seconds = time.monotonic() - begun
+    return totals
