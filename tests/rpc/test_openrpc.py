@@ -83,9 +83,8 @@ def test_only_development_nodes_have_development_methods() -> None:
 
 
 def test_the_manual_lists_every_method() -> None:
-    text = "".join(
-        (REPOSITORY / "docs" / page).read_text() for page in ("reference/rpc.md", "guide/dev-chain.md")
-    )
+    pages = ("reference/rpc.md", "reference/contracts/dev-chain.md")
+    text = "".join((REPOSITORY / "docs" / page).read_text() for page in pages)
     listed = set(re.findall(r"`(\w+)", text))
     actions = {name.partition("_")[2] for name in listed if name.startswith(CONTROLS)}
     for name in names(development=True) - listed:
