@@ -55,6 +55,20 @@ def test_the_navigation_follows_the_indexes(tmp_path: Path) -> None:
     ]
 
 
+def test_the_navigation_nests_headings_and_shows_the_benchmarks_as_one_page(tmp_path: Path) -> None:
+    write(
+        tmp_path,
+        {
+            "index.md": "\n## Use\n| [A](a/index.md) | |\n### More\n| [B](benchmarks/index.md) | |\n",
+            "a/index.md": "# A\n| [C](c.md) | |\n",
+            "benchmarks/index.md": "# B\n## Speed\n| [D](d.md) | |\n",
+        },
+    )
+    assert pages.navigation(tmp_path / "index.md", tmp_path) == [
+        {"Use": [{"A": ["a/index.md", {"C": "a/c.md"}]}, {"More": [{"B": ["benchmarks/index.md"]}]}]}
+    ]
+
+
 def test_the_commands_omit_what_is_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
     app = typer.Typer(add_completion=False)
 

@@ -12,6 +12,9 @@ CODE_OR_LINK: Final = re.compile(r"^ *```.*?^ *```|\]\(([^)\s#:]+)(?=[)#])", re.
 PICTURES: Final = frozenset({".png", ".svg"})
 LANGUAGES: Final = {".py": "python", ".vy": "python", ".rs": "rust", ".h": "c", ".sol": "solidity"}
 UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n"
+ROW: Final = re.compile(r"^\| \[`?(.*?)`?\]\((.*?)\)", re.MULTILINE)
+BENCHMARKS: Final = "benchmarks/index.md"
+"""The navigation shows this index without the pages that it lists."""
 
 
 def collect(repository: Path) -> dict[Path, bytes]:
@@ -72,14 +75,22 @@ def _unescape_bars(code: re.Match[str]) -> str:
 
 
 def navigation(index: Path, docs: Path) -> list[dict[str, object]]:
-    """Return a section for each heading of a copied index, with the pages that begin its table's rows."""
-    sections: list[dict[str, object]] = []
-    for text in index.read_text(encoding="utf-8").split("\n## ")[1:]:
-        entries: list[object] = []
-        for title, link in re.findall(r"^\| \[`?(.*?)`?\]\((.*?)\)", text, re.MULTILINE):
-            page = (index.parent / link).resolve()
-            name = str(page.relative_to(docs))
-            entries.append({title: [name, *navigation(page, docs)] if page.name == "index.md" else name})
-        if entries:
-            sections.append({text.partition("\n")[0]: entries})
-    return sections
+    """Return the pages that begin the table rows of a copied index, in a section for each heading."""
+
+    def entry(title: str, link: str) -> dict[str, object]:
+        page = (index.parent / link).resolve()
+        name = str(page.relative_to(docs))
+        if page.name != "index.md":
+            return {title: name}
+        listed = [] if name == BENCHMARKS else navigation(page, docs)
+        return {title: [name, *listed]}
+
+    def entries(text: str, level: int) -> list[dict[str, object]]:
+        opening, *sections = text.split(f"\n{'#' * level} ")
+        found = [entry(title, link) for title, link in ROW.findall(opening)]
+        for section in sections:
+            if below := entries(section, level + 1):
+                found.append({section.partition("\n")[0]: below})
+        return found
+
+    return entries(index.read_text(encoding="utf-8"), level=2)
