@@ -1,4 +1,4 @@
-"""The guide's regression in simulated enclaves. Its first compilation is too long for the ordinary tests."""
+"""The manual's regression in simulated enclaves. Its first compilation is too long for ordinary tests."""
 
 from contextlib import closing
 
@@ -8,6 +8,7 @@ from tests.conftest import REPOSITORY
 from tests.guides.reader import Reader, missing_requirement, offline_machine
 from tests.test_documents import section
 
+PAGE = REPOSITORY / "docs/reference/compute/private-data-enclaves.md"
 MARK = b"Invented Patient"
 
 
@@ -17,7 +18,7 @@ MARK = b"Invented Patient"
 def test_a_reader_fits_a_regression_and_only_the_owner_stores_a_record(tmp_path) -> None:
     if reason := missing_requirement():
         pytest.skip(reason)
-    text = section(REPOSITORY / "docs/guide/private-data.md", "Try it in simulated enclaves")
+    text = section(PAGE, "Try it in simulated enclaves")
     home = tmp_path / "reader"
     with offline_machine(tmp_path / "machine") as machine, closing(Reader(machine, home)) as reader:
         reader.follow(text)
