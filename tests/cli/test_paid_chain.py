@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from noria.cli.job.closing import close_orphaned
 from noria.cli.job.dispute import _pursue
 from noria.cli.shared import node_access, paid_chain
 from noria.client.providers.local_network import FILE, HERE
+from noria.client.stored_jobs.closing import close_orphaned
 from noria.client.wallet import open_wallet
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
@@ -156,7 +156,7 @@ def test_the_chain_is_named_before_any_payment(
 def test_closing_and_disputing_a_stored_job_name_the_chain(
     dev: DevProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("noria.cli.job.closing.wallet_of", lambda job: None)
+    monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
     stored: Any = SimpleNamespace()
     for payment in (close_orphaned(dev.url, stored, stored), _pursue(dev.url, stored, [stored], True)):
         with pytest.raises(OperationError, match=r"^chain: noria dev \(id 5132114\) at http://127"):

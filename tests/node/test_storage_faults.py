@@ -12,9 +12,9 @@ import pytest
 import structlog
 
 from noria._core import StoreTruncated
+from noria.batch.results import FileResults
 from noria.chain.blocks.store import BlockStore, BlockStoreError
 from noria.chain.recovery import open_engine
-from noria.cli.run.results import FileResults
 from noria.market.miner.storage.journal import MinerJournalError, open_journal
 from noria.node import disk_watch
 from noria.node.logs import configure_logging

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.cli.web import server as web
 from noria.execution.dev.chain import DevChain
 from noria.hosting.http_messages import parse_response
 from noria.inference.gateway import app as model_app
+from noria.operate.web import server as web
 from noria.rpc import Backend, RpcConfig, RpcServer
 from noria.rpc.dispatch import Dispatcher
 from tests.hosting.gateway.serving import front, serving

@@ -240,7 +240,7 @@ def test_jobs_of_another_chain_are_marked(journal: JobJournal, run: Run, monkeyp
     listed = run("list")
     assert (f"on another chain ({UNREACHABLE})" in listed.stdout, listed.stderr) == (True, "")
     monkeypatch.delenv("NORIA_NODE")
-    monkeypatch.setattr("noria.cli.job.closing.wallet_of", Mock())
+    monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", Mock())
     assert_one_line_error(
         run("cancel", "9"), 1, f"chain 0x11111111…, whose node {UNREACHABLE} does not answer"
     )

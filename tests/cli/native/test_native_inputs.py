@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from noria.cli.native.lines import Line, plan_lines
-from noria.cli.native.map import CommandMap
-from noria.cli.native.record import NAME, Ending, opened_record
-from noria.cli.run.folder import UnitFolder
+from noria.batch.folder import UnitFolder
+from noria.batch.native.lines import Line, plan_lines
+from noria.batch.native.map import CommandMap
+from noria.batch.native.record import NAME, Ending, opened_record
 from noria.client.files.unit_files import UnitFiles
 from noria.native.calls import PROGRAM, Call
 from noria.native.client.future import NativeFuture

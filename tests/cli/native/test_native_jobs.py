@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from PIL import Image
 
-from noria.cli.native.record import NAME
+from noria.batch.native.record import NAME
 from tests.cli.command import NORIA, assert_one_line_error, noria
 from tests.conftest import REPOSITORY
 from tests.native.jails import require_jail

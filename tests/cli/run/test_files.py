@@ -12,9 +12,9 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from noria.cli.job.map import stage_of
-from noria.cli.run.folder import UnitFolder
-from noria.cli.run.map import LineMap
+from noria.batch.folder import UnitFolder
+from noria.batch.job.map import stage_of
+from noria.batch.map import LineMap
 from noria.work.capture.scripts import read_script
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from tests.cli.command import assert_one_line_error, noria_here

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from noria.cli.run.inputs.errors import MalformedLine
-from noria.cli.run.inputs.json_values import parse_arguments
+from noria.batch.inputs.errors import MalformedLine
+from noria.batch.inputs.json_values import parse_arguments
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, file_with, noria
 from tests.cli.terminal import on_a_terminal
 

@@ -16,14 +16,14 @@ from websockets.exceptions import InvalidStatus
 
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.cli.job.store import explain_job
-from noria.cli.web import images, upstream
-from noria.cli.web import server as web_server
-from noria.cli.web.forwarding import FORWARDED
+from noria.client.stored_jobs.store import explain_job
 from noria.execution.dev.chain import DevChain
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import AssignmentView, JobView
 from noria.market.requester.unit_listing import UnitListing
+from noria.operate.web import images, upstream
+from noria.operate.web import server as web_server
+from noria.operate.web.forwarding import FORWARDED
 from noria.rpc import Backend, DevAccounts, RpcConfig, RpcServer
 from noria.rpc.http.server import CannotListen
 from noria.rpc.methods import registry_for

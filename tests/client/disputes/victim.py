@@ -9,9 +9,9 @@ from contextlib import closing, contextmanager
 from noria.bindings.court import views
 from noria.bindings.court.values import DRAW_GAS
 from noria.bindings.market.events import ENDED_TOPIC, decode_event
-from noria.cli.job.store import view_of
 from noria.client.providers.light.folder import write_folder
 from noria.client.providers.rpc_access import RpcAccess
+from noria.client.stored_jobs.store import view_of
 from noria.execution import contract
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.jury.engines import FIRST, SECOND

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.cli.run.results import FileResults
+from noria.batch.results import FileResults
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from websockets.asyncio.server import serve
 
-from noria.cli.program.registry import _published
 from noria.cli.shared.node_access import connected, rpc_url
+from noria.client.programs.registry import _published
 from noria.client.providers import network_access, rpc_access
 from noria.client.providers.local_network import NoNode, find_nodes
 from noria.client.providers.network_access import merge_nodes, watch_finality

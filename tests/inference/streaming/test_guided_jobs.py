@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
-from noria.cli.job.receipt_rerun import CannotRerun, rerun
 from noria.client.receipt_files import JobReceipt, verify_receipt_file
 from noria.inference.gateway.hiring import fetch_model
 from noria.inference.models import offers
 from noria.inference.models.store import ModelStore, is_intact
 from noria.market.messages import ModelList, Models
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
+from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.oracle.observer_sandbox import FunctionSandbox, SandboxUnavailable
 from noria.primitives.types import FUEL_MAX
 from tests.contracts.network import with_wages, without_wages

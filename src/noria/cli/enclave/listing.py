@@ -11,7 +11,7 @@ import typer
 
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.cli.job.confidential import rule_option
+from noria.batch.job.confidential import rule_option
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import NodeOption, requester_access

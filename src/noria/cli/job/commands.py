@@ -12,7 +12,11 @@ import typer
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values
-from noria.cli.job.chain import (
+from noria.cli.shared.command import JsonOption
+from noria.cli.shared.help import examples
+from noria.cli.shared.node_access import NodeOption, requester_access
+from noria.client.providers.local_network import NoNode
+from noria.client.stored_jobs.chain import (
     listed_jobs,
     locate,
     read_dispute_values,
@@ -21,8 +25,8 @@ from noria.cli.job.chain import (
     settle,
     with_chain,
 )
-from noria.cli.job.closing import await_end, close_orphaned
-from noria.cli.job.store import (
+from noria.client.stored_jobs.closing import await_end, close_orphaned
+from noria.client.stored_jobs.store import (
     ELSEWHERE,
     FINAL_STATES,
     NETWORK_IS_GONE,
@@ -34,10 +38,6 @@ from noria.cli.job.store import (
     node_of,
     opened_journal,
 )
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.client.providers.local_network import NoNode
 from noria.market.requester.journal import DELETED, StoredJob
 from noria.market.requester.status import Reason, confidentiality
 from noria.primitives.formatting import short_amount

@@ -9,8 +9,6 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.job.chain import read_dispute_values
-from noria.cli.job.store import find_job, node_of, opened_journal, wallet_of
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import NodeOption, requester_access
@@ -20,6 +18,8 @@ from noria.client.disputes.driver import Pursuit
 from noria.client.disputes.reading import OTHER_CHAIN
 from noria.client.disputes.report import dispute_values
 from noria.client.disputes.values import Dispute, State
+from noria.client.stored_jobs.chain import read_dispute_values
+from noria.client.stored_jobs.store import find_job, node_of, opened_journal, wallet_of
 from noria.market.requester.journal import JobJournal, StoredJob
 from noria.primitives.errors import OperationError
 

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
+from noria.batch.inputs.reading import MAP_HELP
 from noria.cli.run.file_options import FilesOption, OutputDirOption
-from noria.cli.run.inputs.reading import MAP_HELP
 from noria.cli.run.program import is_program
 from noria.primitives.errors import BadArgument
 

@@ -7,9 +7,9 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.job.store import JobArgument, find_job, job_values, opened_journal
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
+from noria.client.stored_jobs.store import JobArgument, find_job, job_values, opened_journal
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
 from noria.primitives.addresses import checksum_address

@@ -11,12 +11,12 @@ from typing import Annotated, Any, Final
 import typer
 
 from noria.bindings.market.views import read_floor_price
-from noria.cli.job.quotes import Offer, read_offers
 from noria.cli.run.program import read_module
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import DeveloperOption, NodeOption, address_option, requester_access
 from noria.cli.shared.quantities import parse_fuel
+from noria.client.estimates.quotes import Offer, read_offers
 from noria.client.job.setup import Connected
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.addresses import checksum_address

@@ -9,11 +9,11 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.cli.job.receipt_rerun import CannotRerun, rerun
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
 from noria.client.receipt_enclaves import enclave_values
 from noria.client.receipt_files import CheckedFile, verify_receipt_file
+from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.primitives.addresses import checksum_address
 from noria.work.results.decode import printable
 

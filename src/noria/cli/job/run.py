@@ -7,10 +7,10 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.job.confidential import rule_option
+from noria.batch.inputs.reading import DecimalOption, EncodingOption, TextOption, parse_input_format
+from noria.batch.job.confidential import rule_option
 from noria.cli.job.files import Files
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
-from noria.cli.run.inputs.reading import DecimalOption, EncodingOption, TextOption, parse_input_format
 from noria.cli.shared.help import examples
 from noria.cli.shared.node_access import DeveloperOption, MaxPriceOption, NodeOption, amount_option
 from noria.cli.shared.option_groups import with_groups

@@ -10,17 +10,17 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from noria.cli.job.audit import run_audited
-from noria.cli.job.confidential import protected_results
+from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.inputs.parameters import read_parameters
+from noria.batch.inputs.reading import InputFormat
+from noria.batch.job.audit import run_audited
+from noria.batch.job.confidential import protected_results
+from noria.batch.job.map import ExecutorRunner
+from noria.batch.job.outputs import OutputNotes
+from noria.batch.job.program import run_inputs
+from noria.batch.map import MapRunner, map_lines
+from noria.batch.tasks import plan_tasks
 from noria.cli.job.files import Files
-from noria.cli.job.map import ExecutorRunner
-from noria.cli.job.outputs import OutputNotes
-from noria.cli.job.program import run_inputs
-from noria.cli.run.folder import UnitFolder, file_errors
-from noria.cli.run.inputs.parameters import read_parameters
-from noria.cli.run.inputs.reading import InputFormat
-from noria.cli.run.map import MapRunner, map_lines
-from noria.cli.run.tasks import plan_tasks
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.paid_chain import name_chain
 from noria.client.base_executor import FUEL_LIMIT_LONG

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 
 import uvloop
 
-from noria.cli.job.closing import close_orphaned
-from noria.cli.job.store import opened_journal
 from noria.cli.shared.node_access import requester_access
 from noria.client.job.setup import Connected
+from noria.client.stored_jobs.closing import close_orphaned
+from noria.client.stored_jobs.store import opened_journal
 from noria.client.wallet import Wallet, open_wallet
 from noria.inference.gateway.app import GatewayApp
 from noria.inference.gateway.errors import LOGGER

@@ -12,13 +12,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.native.lines import plan_lines
+from noria.batch.native.map import CommandMap
+from noria.batch.native.record import opened_record
 from noria.cli.job.files import Files
 from noria.cli.job.running import costs, managed_executor, summary
-from noria.cli.native.lines import plan_lines
-from noria.cli.native.map import CommandMap
 from noria.cli.native.options import CallOptions
-from noria.cli.native.record import opened_record
-from noria.cli.run.folder import UnitFolder, file_errors
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
 from noria.client.job.handle import JobHandle

@@ -83,7 +83,7 @@ def publish(
     the program's id, royalty and note; requesters supply the module. Publish again to change the royalty for
     future jobs.
     """
-    from noria.cli.program.registry import publish_program
+    from noria.client.programs.registry import publish_program
 
     found = examine(read_module(path))
     if not found["accepted"]:
@@ -101,7 +101,7 @@ def publish(
 @app.command("list", epilog=examples("noria program list", "noria program list --json"))
 def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> None:
     """List the chain's pinned and published programs."""
-    from noria.cli.program.registry import read_programs
+    from noria.client.programs.registry import read_programs
 
     rows = asyncio.run(read_programs(node))
     if json_output:

@@ -8,18 +8,18 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.run.display import WALL_SECONDS, UnitLimits
-from noria.cli.run.file_options import FilesOption, OutputDirOption
-from noria.cli.run.folder import UnitFolder, file_errors
-from noria.cli.run.inputs.reading import (
+from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.inputs.reading import (
     MAP_HELP,
     DecimalOption,
     EncodingOption,
     TextOption,
     parse_input_format,
 )
+from noria.batch.tasks import ProgramTask, plan_tasks
+from noria.cli.run.display import WALL_SECONDS, UnitLimits
+from noria.cli.run.file_options import FilesOption, OutputDirOption
 from noria.cli.run.program import is_program, run_program
-from noria.cli.run.tasks import ProgramTask, plan_tasks
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.help import examples
 from noria.cli.shared.quantities import parse_fuel
@@ -166,7 +166,7 @@ def run(
 
             run_script(target, function, output, folder, limits, as_json=json_output)
         else:
-            from noria.cli.run.map import run_map
+            from noria.batch.map import run_map
 
             run_map(target, function, map_file, output, folder, limits, workers, input_format)
 

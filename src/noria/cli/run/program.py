@@ -8,6 +8,8 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
+from noria.batch.folder import UnitFolder
+from noria.batch.tasks import ProgramTask
 from noria.cli.run.display import (
     STATUS_NAMES,
     UnitLimits,
@@ -18,8 +20,6 @@ from noria.cli.run.display import (
     summary,
     writer,
 )
-from noria.cli.run.folder import UnitFolder
-from noria.cli.run.tasks import ProgramTask
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.primitives.errors import BadArgument

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from noria.batch.folder import UnitFolder
 from noria.cli.run.display import (
     ADVICE,
     STATUS_NAMES,
@@ -19,7 +20,6 @@ from noria.cli.run.display import (
     summary,
     writer,
 )
-from noria.cli.run.folder import UnitFolder
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams
 from noria.primitives.errors import OperationError

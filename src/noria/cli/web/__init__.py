@@ -31,6 +31,6 @@ def web(
     """
     import uvloop
 
-    from noria.cli.web.server import run
+    from noria.operate.web.server import run
 
     uvloop.run(run(port, node))

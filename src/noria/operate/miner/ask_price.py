@@ -10,7 +10,7 @@ from typing import Final
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_floor_price, read_job, read_job_count
-from noria.cli.job.quotes import read_miners
+from noria.client.estimates.quotes import read_miners
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import Address

@@ -112,7 +112,7 @@ def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[lis
 
 def delete_network(network: Network) -> None:
     """Delete a stopped network's folder, and mark its jobs in this user's journal."""
-    from noria.cli.job.store import mark_deleted
+    from noria.client.stored_jobs.store import mark_deleted
 
     mark_deleted(network.spec)
     shutil.rmtree(network.folder)

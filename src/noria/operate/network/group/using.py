@@ -12,7 +12,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
-from noria.cli.job.quotes import ASKED_MAX, read_offers
+from noria.client.estimates.quotes import ASKED_MAX, read_offers
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
 from noria.client.providers.light.nodes import NodesTooOld

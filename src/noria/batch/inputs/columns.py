@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from noria.cli.run.inputs.errors import InputError
+from noria.batch.inputs.errors import InputError
 
 SHOWN_CHARACTERS: Final = 40
 NUMBER_MAX: Final = 4000

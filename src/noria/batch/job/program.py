@@ -10,8 +10,10 @@ from concurrent.futures import wait
 from pathlib import Path
 from typing import Any, Final
 
-from noria.cli.job.map import stage_of
-from noria.cli.job.outputs import OutputNotes
+from noria.batch.folder import UnitFolder
+from noria.batch.job.map import stage_of
+from noria.batch.job.outputs import OutputNotes
+from noria.batch.tasks import ProgramTask
 from noria.cli.run.display import (
     REFRESH_SECONDS,
     STATUS_NAMES,
@@ -22,9 +24,7 @@ from noria.cli.run.display import (
     summary,
     writer,
 )
-from noria.cli.run.folder import UnitFolder
 from noria.cli.run.program import output_fields
-from noria.cli.run.tasks import ProgramTask
 from noria.client.errors import UnitFailed
 from noria.client.network_futures import NetworkFuture
 from noria.client.program_executor import ProgramExecutor

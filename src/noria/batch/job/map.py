@@ -6,10 +6,10 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final
 
-from noria.cli.job.outputs import OutputNotes
+from noria.batch.folder import UnitFolder
+from noria.batch.job.outputs import OutputNotes
+from noria.batch.map import MapRunner
 from noria.cli.run.display import ProgressDisplay
-from noria.cli.run.folder import UnitFolder
-from noria.cli.run.map import MapRunner
 from noria.cli.run.script import CallResult, decode_outcome, result_record
 from noria.client.job.handle import JobHandle
 from noria.client.network_executor import Executor

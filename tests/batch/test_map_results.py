@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.run.results import FileResults
+from noria.batch.results import FileResults
 from noria.primitives.errors import BadArgument, OperationError
 
 

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.batch.inputs.encodings import UTF8, as_text, check_utf8, find_encoding, wrong_encoding
+from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
+from noria.batch.inputs.reading import HEAD_BYTES
 from noria.cli.run.display import STDIO
-from noria.cli.run.inputs.encodings import UTF8, as_text, check_utf8, find_encoding, wrong_encoding
-from noria.cli.run.inputs.errors import LINE_BYTES_MAX, InputError
-from noria.cli.run.inputs.reading import HEAD_BYTES
 from noria.cli.shared.output import warn
 from noria.native.calls import MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import BadArgument, bad_argument

@@ -7,13 +7,13 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
-from noria.cli.job.map import ExecutorRunner
+from noria.batch.inputs.errors import MalformedLine
+from noria.batch.inputs.json_values import Arguments
+from noria.batch.inputs.reading import Inputs
+from noria.batch.job.map import ExecutorRunner
+from noria.batch.map import LineMap
+from noria.batch.results import FileResults
 from noria.cli.run.display import REFRESH_SECONDS
-from noria.cli.run.inputs.errors import MalformedLine
-from noria.cli.run.inputs.json_values import Arguments
-from noria.cli.run.inputs.reading import Inputs
-from noria.cli.run.map import LineMap
-from noria.cli.run.results import FileResults
 from noria.client.network_futures import AnyNetworkFuture
 from noria.primitives.disk.spool import Extent, Spool
 

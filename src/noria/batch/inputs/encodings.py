@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from io import TextIOWrapper
 from typing import BinaryIO, Final
 
-from noria.cli.run.inputs.errors import LINE_BYTES_MAX, InputError
+from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
 from noria.primitives.errors import BadArgument
 
 UTF8: Final = "utf-8"

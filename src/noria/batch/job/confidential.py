@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from noria.cli.run.results import RECORD_BYTES_MAX
+from noria.batch.results import RECORD_BYTES_MAX
 from noria.market.enclaves.rule import EnclaveRule, InvalidRule
 from noria.primitives.errors import BadArgument, bad_argument
 

@@ -9,9 +9,9 @@ from typing import Any, Final
 from msgspec import Raw
 
 from noria.bindings.access import ChainAccessError
-from noria.cli.web.upstream import Visitor
 from noria.client.providers.node_errors import CallFailed
 from noria.operate.version import client_version
+from noria.operate.web.upstream import Visitor
 from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, server_error
 from noria.rpc.params import BOOLEAN, TEXT, JsonArg, TextArg, an_object
 from noria.rpc.registry import Registry

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from noria.cli.native.lines import Line
+from noria.batch.native.lines import Line
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
 from noria.primitives.disk.storage_faults import writing

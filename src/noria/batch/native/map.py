@@ -13,11 +13,11 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Final
 
-from noria.cli.job.map import stage_of
-from noria.cli.native.lines import Line
-from noria.cli.native.record import Ending, RunRecord
+from noria.batch.folder import UnitFolder
+from noria.batch.job.map import stage_of
+from noria.batch.native.lines import Line
+from noria.batch.native.record import Ending, RunRecord
 from noria.cli.run.display import REFRESH_SECONDS, ProgressDisplay, UnitNotOk, show_log, writer
-from noria.cli.run.folder import UnitFolder
 from noria.cli.run.program import output_fields
 from noria.cli.shared.output import note
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed

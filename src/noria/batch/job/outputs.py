@@ -6,8 +6,8 @@ import os
 import sys
 from pathlib import Path
 
-from noria.cli.job.store import opened_journal
 from noria.client.job.handle import JobHandle
+from noria.client.stored_jobs.store import opened_journal
 from noria.market.requester.journal import JournalError
 from noria.market.requester.unit_listing import WHOLE_JOB, UnitListing
 from noria.primitives.text import one_line

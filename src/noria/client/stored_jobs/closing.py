@@ -7,12 +7,12 @@ from dataclasses import replace
 from typing import Final
 
 from noria.bindings.sending import TransactionSender
-from noria.cli.job.chain import read_on_chain, settle
-from noria.cli.job.store import FINAL_STATES, node_of, wallet_of
 from noria.cli.shared.node_access import requester_access
 from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs, end_job
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess
+from noria.client.stored_jobs.chain import read_on_chain, settle
+from noria.client.stored_jobs.store import FINAL_STATES, node_of, wallet_of
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, StoredJob

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
-from noria.cli.run.inputs.errors import InputError, MalformedLine, warn
-from noria.cli.run.inputs.json_values import Arguments
-from noria.cli.run.inputs.parameters import FunctionParameters
+from noria.batch.inputs.errors import InputError, MalformedLine, warn
+from noria.batch.inputs.json_values import Arguments
+from noria.batch.inputs.parameters import FunctionParameters
 
 Calls: TypeAlias = Iterator[tuple[int, Arguments | MalformedLine]]
 _Rows: TypeAlias = list[dict[str, Any]]

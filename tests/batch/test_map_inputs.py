@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.cli.run.inputs.errors import MalformedLine
-from noria.cli.run.inputs.parameters import FunctionParameters, read_parameters
-from noria.cli.run.inputs.reading import InputFormat, open_inputs
+from noria.batch.inputs.errors import MalformedLine
+from noria.batch.inputs.parameters import FunctionParameters, read_parameters
+from noria.batch.inputs.reading import InputFormat, open_inputs
 from noria.primitives.errors import OperationError
 
 FUNCTION = "def main(x, power=2, *, name=None): ..."

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from noria.batch.lookups import ScriptLookups
 from noria.cli.run.display import ProgressDisplay
-from noria.cli.run.lookups import ScriptLookups
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names

@@ -14,12 +14,11 @@ from typing import Annotated, BinaryIO, Final, TypeAlias
 
 import typer
 
-from noria.cli.run.display import STDIO
-from noria.cli.run.inputs.columns import form_of
-from noria.cli.run.inputs.encodings import UTF8, Utf8Detector, as_text, check_utf8, find_encoding
-from noria.cli.run.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine, warn
-from noria.cli.run.inputs.json_tables import unfold_table, warn_of_table
-from noria.cli.run.inputs.json_values import (
+from noria.batch.inputs.columns import form_of
+from noria.batch.inputs.encodings import UTF8, Utf8Detector, as_text, check_utf8, find_encoding
+from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine, warn
+from noria.batch.inputs.json_tables import unfold_table, warn_of_table
+from noria.batch.inputs.json_values import (
     Arguments,
     exceeds_one_call,
     is_ambiguous_array,
@@ -28,9 +27,10 @@ from noria.cli.run.inputs.json_values import (
     read_document,
     read_lines,
 )
-from noria.cli.run.inputs.parameters import FunctionParameters
-from noria.cli.run.inputs.table_layout import LINES, TableLayout, find_layout
-from noria.cli.run.inputs.tables import Table
+from noria.batch.inputs.parameters import FunctionParameters
+from noria.batch.inputs.table_layout import LINES, TableLayout, find_layout
+from noria.batch.inputs.tables import Table
+from noria.cli.run.display import STDIO
 from noria.primitives.errors import BadArgument
 
 HEAD_BYTES: Final = 1 << 16

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, TextIO
 
-from noria.cli.run.inputs.columns import form_of
-from noria.cli.run.inputs.errors import LINE_BYTES_MAX
-from noria.cli.run.inputs.parameters import FunctionParameters
+from noria.batch.inputs.columns import form_of
+from noria.batch.inputs.errors import LINE_BYTES_MAX
+from noria.batch.inputs.parameters import FunctionParameters
 
 SAMPLE_CHARACTERS: Final = 1 << 16
 HEADER_ROWS_MAX: Final = 50

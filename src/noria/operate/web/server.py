@@ -10,10 +10,10 @@ from typing import Final
 
 from starlette.types import Scope
 
-from noria.cli.web import forwarding, jobs
-from noria.cli.web.upstream import Upstream, Visitor
 from noria.client.providers.local_network import find_networks
 from noria.node.logs import configure_logging
+from noria.operate.web import forwarding, jobs
+from noria.operate.web.upstream import Upstream, Visitor
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig
 from noria.rpc.http.app import RpcApp
 from noria.rpc.http.origins import HostGate, header, is_own_origin

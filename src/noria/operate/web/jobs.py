@@ -18,15 +18,15 @@ import msgspec
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values
-from noria.cli.job import store as job_store
-from noria.cli.job.chain import read_on_chain, with_chain
-from noria.cli.web.images import NoImage, read_image
-from noria.cli.web.upstream import Visitor
 from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
+from noria.client.stored_jobs import store as job_store
+from noria.client.stored_jobs.chain import read_on_chain, with_chain
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
+from noria.operate.web.images import NoImage, read_image
+from noria.operate.web.upstream import Visitor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data

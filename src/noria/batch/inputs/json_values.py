@@ -6,9 +6,9 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, TextIO, TypeAlias
 
-from noria.cli.run.inputs.encodings import UTF8, Utf8Detector, as_text, wrong_encoding
-from noria.cli.run.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine
-from noria.cli.run.inputs.parameters import FunctionParameters
+from noria.batch.inputs.encodings import UTF8, Utf8Detector, as_text, wrong_encoding
+from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError, MalformedLine
+from noria.batch.inputs.parameters import FunctionParameters
 
 Arguments: TypeAlias = tuple[list[Any], dict[str, Any]]
 """Positional and named arguments of one call."""

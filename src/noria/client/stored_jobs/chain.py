@@ -16,7 +16,6 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.events import OPENED_TOPIC, Opened, decode_event, job_topic
 from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_job_on_chain
 from noria.bindings.market.values import JobState
-from noria.cli.job.store import ELSEWHERE, find_job, node_of, view_of
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import warn
 from noria.client.disputes.reading import read_disputes, unread_disputes
@@ -25,6 +24,7 @@ from noria.client.disputes.values import Dispute
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
+from noria.client.stored_jobs.store import ELSEWHERE, find_job, node_of, view_of
 from noria.client.wallet import wallet_address
 from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.execution.system_contracts import JOB_MARKET

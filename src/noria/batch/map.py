@@ -13,13 +13,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from noria.batch.folder import UnitFolder
+from noria.batch.inputs.errors import InputError, MalformedLine
+from noria.batch.inputs.json_values import Arguments
+from noria.batch.inputs.parameters import FunctionParameters, read_parameters
+from noria.batch.inputs.reading import InputFormat, Inputs, open_inputs
+from noria.batch.results import FileResults, StreamResults, held_results
 from noria.cli.run.display import REFRESH_SECONDS, STDIO, ProgressDisplay, UnitLimits
-from noria.cli.run.folder import UnitFolder
-from noria.cli.run.inputs.errors import InputError, MalformedLine
-from noria.cli.run.inputs.json_values import Arguments
-from noria.cli.run.inputs.parameters import FunctionParameters, read_parameters
-from noria.cli.run.inputs.reading import InputFormat, Inputs, open_inputs
-from noria.cli.run.results import FileResults, StreamResults, held_results
 from noria.cli.run.script import CallResult, line_archive, python_runtime, result_record, unit_of
 from noria.client.futures import CallFuture
 from noria.client.labels import call_label

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, BinaryIO, Final
 
-from noria.cli.run.inputs.columns import (
+from noria.batch.inputs.columns import (
     SHOWN_CHARACTERS,
     Column,
     choose_parser,
@@ -16,11 +16,11 @@ from noria.cli.run.inputs.columns import (
     doubt_about,
     form_of,
 )
-from noria.cli.run.inputs.encodings import as_text, wrong_encoding
-from noria.cli.run.inputs.errors import InputError
-from noria.cli.run.inputs.json_values import Arguments
-from noria.cli.run.inputs.parameters import FunctionParameters
-from noria.cli.run.inputs.table_layout import (
+from noria.batch.inputs.encodings import as_text, wrong_encoding
+from noria.batch.inputs.errors import InputError
+from noria.batch.inputs.json_values import Arguments
+from noria.batch.inputs.parameters import FunctionParameters
+from noria.batch.inputs.table_layout import (
     SAMPLE_CHARACTERS,
     TableLayout,
     find_layout,

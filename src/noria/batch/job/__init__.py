@@ -1,0 +1,1 @@
+"""Runs the inputs of a script or a program on miners."""

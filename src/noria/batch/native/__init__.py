@@ -1,0 +1,1 @@
+"""Runs an installed command on miners, once for each line of a file."""

@@ -1,0 +1,1 @@
+"""WebAssembly programs: inspect a module, and publish it in the chain's registry."""
