@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from noria.batch.inputs.errors import MalformedLine
 from noria.batch.inputs.parameters import FunctionParameters, read_parameters
 from noria.batch.inputs.reading import InputFormat, open_inputs
+from noria.cli.run.display import TERMINAL
 from noria.primitives.errors import OperationError
 
 FUNCTION = "def main(x, power=2, *, name=None): ..."
@@ -37,7 +38,7 @@ def calls(
     """Read a file with these contents. A malformed line's error replaces its arguments."""
     path = folder / name
     path.write_bytes(data if isinstance(data, bytes) else data.encode())
-    with open_inputs(str(path), parameters_of(source, folder), InputFormat(**reading)) as inputs:
+    with open_inputs(str(path), parameters_of(source, folder), InputFormat(**reading), TERMINAL) as inputs:
         return [
             (number, [str(found)], {}) if isinstance(found, MalformedLine) else (number, *found)
             for number, found in inputs.calls

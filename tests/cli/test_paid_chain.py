@@ -1,19 +1,17 @@
 """Every command that pays names its chain first, and warns if the user may mean another."""
 
-import asyncio
 import json
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from noria.cli.job.dispute import _pursue
 from noria.cli.shared import node_access, paid_chain
 from noria.client.providers.local_network import FILE, HERE
-from noria.client.stored_jobs.closing import close_orphaned
 from noria.client.wallet import open_wallet
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.private_folder import create_folder
@@ -153,14 +151,17 @@ def test_the_chain_is_named_before_any_payment(
 
 
 @pytest.mark.usefixtures("stop_at_the_line")
+@pytest.mark.parametrize("verb", ["cancel", "dispute"])
 def test_closing_and_disputing_a_stored_job_name_the_chain(
-    dev: DevProcess, monkeypatch: pytest.MonkeyPatch
+    dev: DevProcess, verb: str, tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    stored = SimpleNamespace(state="running", is_alive=False)
+    monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
-    stored: Any = SimpleNamespace()
-    for payment in (close_orphaned(dev.url, stored, stored), _pursue(dev.url, stored, [stored], True)):
-        with pytest.raises(OperationError, match=r"^chain: noria dev \(id 5132114\) at http://127"):
-            asyncio.run(payment)
+    monkeypatch.setattr("noria.cli.job.commands.locate", AsyncMock(return_value=stored))
+    monkeypatch.setattr("noria.cli.job.dispute.jobs_with_evidence", lambda *_: [stored])
+    outcome = noria_here(capsys, "job", verb, "--node", dev.url)
+    assert outcome.stderr == f"error: chain: noria dev (id 5132114) at {dev.url}\n"
 
 
 def test_two_local_chains_give_a_warning_unless_the_user_chooses(

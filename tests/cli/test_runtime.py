@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.work.runtimes import pinned
+from noria.work.runtimes import installed, pinned
 from tests.cli.command import assert_one_line_error, noria
 
 pytestmark = pytest.mark.slow
@@ -70,3 +70,23 @@ def test_a_disk_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     done = noria("runtime", "install", environment={"NORIA_CACHE": str(tmp_path / "file")})
     assert_one_line_error(done, 1, "cannot be used", "set NORIA_CACHE")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("runtime")
+def test_each_command_reports_as_json(tmp_path: Path) -> None:
+    def report(*words: str | Path) -> dict:
+        done = noria("runtime", *words, "--json")
+        assert done.returncode == 0, done
+        return json.loads(done.stdout)
+
+    ready = {
+        "name": "python",
+        "program_id": f"0x{pinned('python').program_id.hex()}",
+        "path": str(installed("python").path),
+    }
+    file = tmp_path / "python.tar.gz"
+    assert report("install") == ready
+    assert report("verify") == ready | {"rebuilt": False}
+    assert report("export", "-o", file) == {"name": "python", "file": str(file), "bytes": file.stat().st_size}
+    assert report("import", file) == ready

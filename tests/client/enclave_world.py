@@ -238,11 +238,7 @@ class EnclaveWorld:
         monkeypatch.setattr(job_thread, "open_wallet", lambda: Wallet(key_of(REQUESTER)))
         for name in ("watch_finality", "close_orphaned_jobs"):
             monkeypatch.setattr(job_thread, name, returning(None))
-        for module in (
-            "noria.cli.job.commands",
-            "noria.client.stored_jobs.closing",
-            "noria.cli.enclave.listing",
-        ):
+        for module in ("noria.cli.job.commands", "noria.cli.enclave.listing"):
             monkeypatch.setattr(f"{module}.requester_access", connected)
         monkeypatch.setenv("NORIA_JOBS", str(home / "jobs.sqlite"))
         return self

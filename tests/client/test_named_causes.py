@@ -51,7 +51,7 @@ def test_a_script_names_the_packages_that_it_imports(capsys, tmp_path, monkeypat
     def refuse(*_, runtime, **__):
         pinned_program(SimpleNamespace(programs={"python": b""}), runtime)
 
-    monkeypatch.setattr("noria.cli.job.running.Executor", refuse)
+    monkeypatch.setattr("noria.batch.job.script.Executor", refuse)
     script = file_with(tmp_path / "a.py", "import json, sympy\ndef main(n):\n    return n\n")
     done = noria_here(capsys, "job", "run", script, "--map", file_with(tmp_path / "in.jsonl", "1\n"))
     assert_one_line_error(done, 1, "a.py imports sympy, so this work needs the runtime python-science")

@@ -12,8 +12,8 @@ import pytest
 from benchmarks.client import result
 from benchmarks.peers import ROOT, PeerMissing, run_anvil, run_noria
 from benchmarks.tools import CHAIN_OPTIONS, Project
-from noria.cli.example import example
 from noria.execution.dev.contracts import MULTICALL3, well_known_contracts
+from noria.operate.examples import copy_example
 from noria.work.folders import cache_folder
 from tests.cli.command import hex_strings, noria_dev
 from tests.client.runtime import python_runtime
@@ -118,7 +118,7 @@ def test_multicall_matches_its_source(project):
 def insurer(project):
     """A copy of the example, as a user of the wheel gets it."""
     python_runtime()
-    example("insurer", project.folder / "insurer")
+    copy_example("insurer", project.folder / "insurer")
     shutil.copytree(ROOT / "tests/peers/tools/portal", project.folder / "insurer", dirs_exist_ok=True)
     return project.folder / "insurer"
 

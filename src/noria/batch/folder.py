@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from noria.batch.lookups import ScriptLookups
-from noria.cli.run.display import ProgressDisplay
+from noria.batch.reporting import QUIET, Reporter
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names
@@ -52,6 +51,8 @@ class UnitFolder:
         For a native command, the size limit of its files.
     is_confidential
         Whether the files must fit in a sealed part.
+    reporter
+        Learns of files that a script will not find, and of returned files that are discarded.
 
     Attributes
     ----------
@@ -76,7 +77,9 @@ class UnitFolder:
         *,
         native_bytes: int = 0,
         is_confidential: bool = False,
+        reporter: Reporter = QUIET,
     ) -> None:
+        self._reporter = reporter
         self.source: FolderSource | None = None
         self.lookups: ScriptLookups | None = None
         self._script = script
@@ -93,8 +96,8 @@ class UnitFolder:
             )
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
-            with ProgressDisplay("reading files") as display:
-                files.on_reading = lambda done, total: display.update(
+            with reporter.progress("reading files") as progress:
+                files.on_reading = lambda done, total: progress.update(
                     done, f"{done / 1e6:,.0f} MB", "", total
                 )
                 self.source = files.call(None)[2].source
@@ -108,7 +111,7 @@ class UnitFolder:
         """Return the function that the units call, in the script's place among the files."""
         assert self._script is not None
         called = script.function(name, self._home)
-        self.lookups = ScriptLookups(script, self._script, self.source)
+        self.lookups = ScriptLookups(script, self._script, self.source, self._reporter)
         return called
 
     def program(self, program: ProgramId) -> ProgramId:
@@ -137,7 +140,7 @@ class UnitFolder:
                 line = (
                     f"written files such as {min(files)!r} are discarded: keep them with --output-dir FOLDER"
                 )
-                print(one_line(f"warning: {line}"), file=sys.stderr)
+                self._reporter.warn(one_line(line))
             return
         try:
             self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)

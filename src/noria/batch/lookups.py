@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ast
 import os
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from noria.batch.reporting import Reporter
 from noria.client.files.errors import FileNotSent
 from noria.client.files.lookups import CALLS_MAX, patterns_of, surprises
 from noria.client.files.missing import Search
@@ -22,7 +22,8 @@ from noria.work.files.source import FolderSource
 class ScriptLookups:
     """Checks a script at `path`, and the arguments of its first calls. Each warning comes only once."""
 
-    def __init__(self, script: Script, path: Path, source: FolderSource | None) -> None:
+    def __init__(self, script: Script, path: Path, source: FolderSource | None, reporter: Reporter) -> None:
+        self._reporter = reporter
         self._path = path
         self._source = source
         self._calls = 0
@@ -53,7 +54,7 @@ class ScriptLookups:
         for category, text in found.items():
             if category not in self._warned:
                 self._warned.add(category)
-                print(one_line(f"warning: {self._path.name} {text}"), file=sys.stderr)
+                self._reporter.warn(one_line(f"{self._path.name} {text}"))
 
 
 def _is_main_block(statement: ast.stmt) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
@@ -16,11 +15,13 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from noria.batch.folder import UnitFolder
 from noria.batch.inputs.errors import InputError, MalformedLine
 from noria.batch.inputs.json_values import Arguments
-from noria.batch.inputs.parameters import FunctionParameters, read_parameters
+from noria.batch.inputs.parameters import read_parameters
 from noria.batch.inputs.reading import InputFormat, Inputs, open_inputs
-from noria.batch.results import FileResults, StreamResults, held_results
-from noria.cli.run.display import REFRESH_SECONDS, STDIO, ProgressDisplay, UnitLimits
-from noria.cli.run.script import CallResult, line_archive, python_runtime, result_record, unit_of
+from noria.batch.reporting import QUIET, REFRESH_SECONDS, Progress, Reporter
+from noria.batch.results import FileResults, OnRecord, StreamResults, held_results
+from noria.batch.script import CallResult, line_archive, python_runtime, result_record, unit_of
+from noria.batch.unit_io import STDIO
+from noria.batch.units import UnitLimits, show_pool
 from noria.client.futures import CallFuture
 from noria.client.labels import call_label
 from noria.client.random_streams import RandomStreams, Repeats
@@ -66,24 +67,48 @@ class MapCounts:
         return ", ".join([*parts, f"{self.fuel:,} fuel", f"{time.monotonic() - self.began:.1f} s"])
 
 
+@dataclass(frozen=True, slots=True)
+class ScriptMap:
+    """A script's function, its inputs, and the place for its results.
+
+    Attributes
+    ----------
+    lines
+        The input file, ``-`` for standard input, or None for one call without arguments.
+    results
+        A results file, from which the same map resumes, or a function that receives each record.
+    """
+
+    script: Path
+    lines: str | None
+    results: Path | OnRecord
+    function: str = "main"
+    input_format: InputFormat = field(default_factory=InputFormat)
+
+    @property
+    def output(self) -> Path | None:
+        """The results file, if there is one."""
+        return self.results if isinstance(self.results, Path) else None
+
+
 def run_map(
-    path: Path,
-    function: str,
-    lines: str,
-    output: Path | None,
-    folder: UnitFolder,
-    limits: UnitLimits,
-    workers: int,
-    input_format: InputFormat,
-) -> None:
-    """Call a function once for each line, and write a line of JSON for each.
+    request: ScriptMap, folder: UnitFolder, limits: UnitLimits, workers: int = 0, reporter: Reporter = QUIET
+) -> MapCounts:
+    """Run a map on this machine. By default it has one worker for each core.
 
     Raises
     ------
     OperationError
         If a line failed, or could not be run on this machine.
+
+    Examples
+    --------
+    ::
+
+        request = ScriptMap(Path("simulate.py"), "inputs.csv", Path("results.jsonl"))
+        run_map(request, UnitFolder(script=request.script), UnitLimits(fuel=10**12, seconds=60))
     """
-    called = folder.function(read_script(path), function)
+    called = folder.function(read_script(request.script), request.function)
     runtime = python_runtime(called.runtime)
     count = workers or len(os.sched_getaffinity(0))
 
@@ -92,7 +117,7 @@ def run_map(
         with WorkerPool(count, cache=compiled_folder(), wall_seconds=limits.seconds) as pool:
             yield LocalRunner(pool, runtime, folder, limits, IN_FLIGHT_PER_WORKER * count)
 
-    map_lines(path.name, called, local_runner(), lines, output, read_parameters(path, function), input_format)
+    return map_lines(request, called, local_runner(), reporter)
 
 
 class MapRunner(ABC):
@@ -127,7 +152,7 @@ class MapRunner(ABC):
         """Return a finished call's result record, which includes ``fuel``."""
 
     @abstractmethod
-    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+    def show(self, progress: Progress, done: int, note: str) -> None:
         """Update the progress display."""
 
 
@@ -177,71 +202,63 @@ class LocalRunner(MapRunner):
         assert isinstance(future, CallFuture)
         return result_record(answer, future.fuel, self._unit_ids.pop(future).hex(), future.files)
 
-    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+    def show(self, progress: Progress, done: int, note: str) -> None:
         """Show the progress of the compilation or of the units."""
-        display.show(self._pool, done, note)
+        show_pool(progress, self._pool, done, note)
 
 
 def map_lines(
-    title: str,
+    request: ScriptMap,
     called: ScriptFunction,
     opened: AbstractContextManager[MapRunner],
-    lines: str | None,
-    output: Path | None,
-    parameters: FunctionParameters | None,
-    input_format: InputFormat,
+    reporter: Reporter,
     supervise: Callable[[LineMap, Inputs], None] | None = None,
-) -> None:
-    """Call a function once per input on any runner, and write one line of JSON per call.
+) -> MapCounts:
+    """Call a function once per input on any runner, and write one record per call.
 
     Parameters
     ----------
-    title
-        Label of the progress bar.
     called
-        The script function to call.
+        The captured function of the `request`.
     opened
         Context manager for the runner, entered only after the input and output files are open.
-    lines
-        The input file, ``-`` for standard input, or None for one call without arguments.
-    output
-        The results file, or None for standard output.
-    parameters
-        The function's parameters, if known. A table's columns are matched against them.
-    input_format
-        The user's format options for the input.
     supervise
-        Runs the map and may take results back, so standard output gets them only at the end.
+        Runs the map and may take results back, so a callback gets them only at the end.
 
     Raises
     ------
     OperationError
         If a line failed or could not run.
     """
+    lines = request.lines
+    output = request.output
+    parameters = read_parameters(request.script, request.function)
     counts = MapCounts()
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
         raise BadArgument(f"--map and --output are both {output}: choose another file for the results")
-    is_held = supervise is not None
-    with open_inputs(lines, parameters, input_format) as inputs, _results(output, is_held) as results:
+    with (
+        open_inputs(lines, parameters, request.input_format, reporter) as inputs,
+        _open_results(request.results, is_held=supervise is not None) as results,
+    ):
+        is_streaming = isinstance(results, StreamResults)
         try:
             with (
                 opened as runner,
-                # Results printed to the terminal already show the progress.
-                ProgressDisplay(
-                    title, inputs.total, is_enabled=output is not None or is_held or not sys.stdout.isatty()
-                ) as display,
+                reporter.progress(request.script.name, inputs.total, is_streaming=is_streaming) as progress,
             ):
-                (supervise or LineMap.run)(LineMap(called, runner, results, counts, display), inputs)
+                run = supervise or LineMap.run
+                run(LineMap(called, runner, results, counts, progress, reporter), inputs)
         except KeyboardInterrupt:
             again = "; run the same command again to resume" if output is not None else ""
-            print(f"interrupted: {counts}{again}", file=sys.stderr)
+            reporter.note(f"interrupted: {counts}{again}")
             raise
         results.finish()
-    print(counts, file=sys.stderr)
+    reporter.note(str(counts))
     if counts.not_run:
         raise OperationError(f"{counts.not_run} lines could not be run: run the same command again")
     if counts.failed:
         raise OperationError(f"{counts.failed} of {counts.lines} lines failed: see the errors in the results")
+    return counts
 
 
 class LineMap:
@@ -253,13 +270,15 @@ class LineMap:
         runner: MapRunner,
         results: FileResults | StreamResults,
         counts: MapCounts,
-        display: ProgressDisplay,
+        progress: Progress,
+        reporter: Reporter,
     ) -> None:
         self.called = called
         self.runner = runner
         self.results = results
         self.counts = counts
-        self.display = display
+        self.progress = progress
+        self._reporter = reporter
         self.in_flight: dict[Future[CallResult], tuple[int, int]] = {}
         self.bytes_in_flight = 0
         self._former_units = Repeats()
@@ -348,7 +367,7 @@ class LineMap:
     def _warn(self, message: str) -> None:
         if message not in self._warnings:
             self._warnings.add(message)
-            print(f"warning: {message}", file=sys.stderr)
+            self._reporter.warn(message)
 
     def collect_all(self) -> None:
         """Wait for all calls to finish, and write their results."""
@@ -359,8 +378,9 @@ class LineMap:
         """Wait up to one refresh interval for calls to finish, and write their results."""
         wait(self.in_flight, REFRESH_SECONDS, FIRST_COMPLETED)
         self.write_finished()
-        total = f"{self.counts.finished:,} lines, {self.counts.failed:,} failed"
-        self.runner.show(self.display, self.counts.finished, total)
+        if self._reporter.shows_progress:
+            total = f"{self.counts.finished:,} lines, {self.counts.failed:,} failed"
+            self.runner.show(self.progress, self.counts.finished, total)
 
     def write_finished(self) -> None:
         """Write the results of finished calls."""
@@ -373,13 +393,13 @@ class LineMap:
             except self.runner.failures as error:
                 # Record nothing, so that the next run retries the line.
                 self.counts.not_run += 1
-                print(f"line {line} was not run: {one_line(str(error.args[-1]))}", file=sys.stderr)
+                self._reporter.note(f"line {line} was not run: {one_line(str(error.args[-1]))}")
                 continue
             report = self.record_of(answer, future)
             if line not in self._recorded:
                 self.results.add({"line": line, **report})
             elif "error" in report:
-                print(one_line(f"line {line}: {report['error']['message']}"), file=sys.stderr)
+                self._reporter.note(one_line(f"line {line}: {report['error']['message']}"))
             self._recorded.discard(line)
             self.counts.finished += 1
             self.counts.failed += "error" in report
@@ -398,7 +418,9 @@ class LineMap:
         return report
 
 
-def _results(output: Path | None, is_held: bool) -> AbstractContextManager[FileResults | StreamResults]:
-    if output is not None:
-        return FileResults(output)
-    return held_results() if is_held else nullcontext(StreamResults())
+def _open_results(
+    results: Path | OnRecord, *, is_held: bool
+) -> AbstractContextManager[FileResults | StreamResults]:
+    if isinstance(results, Path):
+        return FileResults(results)
+    return held_results(results) if is_held else nullcontext(StreamResults(results))

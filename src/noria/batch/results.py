@@ -11,17 +11,19 @@ import fcntl
 import json
 import os
 import sys
-from collections.abc import Iterator, Set
+from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeAlias
 
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
-from noria.work.results.decode import printable
+
+OnRecord: TypeAlias = Callable[[dict[str, Any]], None]
+"""Receives the record of each line, in place of a results file."""
 
 RECORD_BYTES_MAX: Final = 256 << 20
 """Maximum length of a line read from the results file."""
@@ -44,19 +46,21 @@ class Entry:
 
 
 class StreamResults:
-    """Writes results to standard output. Such a run cannot be resumed."""
+    """Passes results to a callback. Such a run cannot be resumed."""
+
+    def __init__(self, on_record: OnRecord) -> None:
+        self._on_record = on_record
 
     def lookup(self, line: int, unit: str, former: str | None = None) -> str | None:
         """Return None: a stream has no earlier results."""
         return None
 
     def add(self, record: dict[str, Any]) -> None:
-        """Write and flush a result."""
-        text = json.dumps(record)
-        print(printable(text) if sys.stdout.isatty() else text, flush=True)
+        """Pass a result on."""
+        self._on_record(record)
 
     def finish(self) -> None:
-        """Do nothing: every result is already flushed."""
+        """Do nothing: every result is already passed on."""
 
 
 class FileResults:
@@ -233,14 +237,14 @@ class FileResults:
 
 
 @contextmanager
-def held_results() -> Iterator[FileResults]:
-    """Collect results in a temporary file, and print them at the end, also after an error."""
+def held_results(on_record: OnRecord) -> Iterator[FileResults]:
+    """Collect results in a temporary file, and pass them on at the end, also after an error."""
     with TemporaryDirectory() as folder, FileResults(Path(folder, "results")) as results:
         try:
             yield results
         finally:
             for record in results.records():
-                StreamResults().add(record)
+                on_record(record)
 
 
 def _parse_record(data: bytes) -> dict[str, Any] | None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.cli.run.display import STDIO, writer
+from noria.batch.unit_io import STDIO, file_writer
 from noria.primitives.errors import BadArgument
 
 SUFFIX: Final = ".out"
@@ -51,7 +52,7 @@ def plan_tasks(
     if folder is None:
         if len(inputs) > 1:
             raise BadArgument(f"{len(inputs)} inputs need separate output files: pass --output-dir FOLDER")
-        with writer(output):
+        with nullcontext() if output is None else file_writer(output):
             return [ProgramTask(inputs[0] if inputs else None, output)]
     files = {path.resolve() for path in paths}
     tasks: list[ProgramTask] = []

@@ -8,13 +8,14 @@ import time
 from pathlib import Path
 from typing import Annotated, Any
 
-import msgspec
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output
 from noria.primitives.errors import OperationError
 from noria.work.runtimes import (
     NAMES,
+    Runtime,
     RuntimeDamaged,
     RuntimeMissing,
     export_runtime,
@@ -38,56 +39,33 @@ WheelOption = Annotated[
 ]
 
 
-@app.command("list", epilog=examples("noria runtime list", "noria runtime list --json"))
+@command(app, "list", examples=["noria runtime list", "noria runtime list --json"])
 def list_runtimes(
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
-) -> None:
+) -> Output:
     """List the runtimes, their sources and their installation state."""
-    rows: list[dict[str, Any]] = []
-    for name in NAMES:
-        pin = pinned(name)
-        try:
-            state, path = "installed", str(installed(name).path)
-        except RuntimeMissing:
-            state = "not installed"
-            path = None
-        except RuntimeDamaged:
-            state = "damaged"
-            path = None
-        rows.append(
-            {
-                "name": name,
-                "state": state,
-                "program_id": f"0x{pin.program_id.hex()}",
-                "source": f"{pin.package} {pin.version}",
-                "summary": pin.summary,
-                "packages": pin.packages,
-                "licence": pin.licence,
-                "licence_texts": str(licences_path(pin)),
-                "path": path,
-            }
-        )
-    if json_output:
-        print(msgspec.json.format(msgspec.json.encode(rows), indent=2).decode())
-        return
+    rows = [_runtime_values(name) for name in NAMES]
+    lines = []
     for row in rows:
-        print(f"{row['name']}: {row['state']}")
+        lines.append(f"{row['name']}: {row['state']}")
         for key in ("summary", "program_id", "source", "licence", "licence_texts", "path"):
             if row[key]:
-                print(f"  {key.replace('_', ' ')}: {row[key]}")
-        if packages := ", ".join(f"{package}=={version}" for package, version in row["packages"].items()):
-            print(textwrap.fill(packages, 100, initial_indent="  packages: ", subsequent_indent="    "))
+                lines.append(f"  {key.replace('_', ' ')}: {row[key]}")
+        packages = ", ".join(f"{package}=={version}" for package, version in row["packages"].items())
+        lines += textwrap.wrap(packages, 100, initial_indent="  packages: ", subsequent_indent="    ")
+    return Output("\n".join(lines), rows, indent=2)
 
 
-@app.command(
+@command(
+    app,
     "install",
-    epilog=examples(
+    examples=[
         "noria runtime install",
         "noria runtime install python-science",
         "noria runtime install --wheel FILE.whl",
-    ),
+    ],
 )
-def install_runtime(name: NameArgument = "python", wheel: WheelOption = None) -> None:
+def install_runtime(name: NameArgument = "python", wheel: WheelOption = None) -> Output:
     """Download and install a runtime.
 
     Fetches the package, builds the snapshot, checks its program id and compiles it. Completed steps are
@@ -96,61 +74,95 @@ def install_runtime(name: NameArgument = "python", wheel: WheelOption = None) ->
     began = time.monotonic()
     with stderr_progress() as progress:
         found = install(name, progress=progress, wheel=wheel)
-    print(f"{found.name} is ready: program 0x{found.program_id.hex()} ({time.monotonic() - began:.1f} s)")
+    text = f"{found.name} is ready: program 0x{found.program_id.hex()} ({time.monotonic() - began:.1f} s)"
+    return Output(text, _installed_values(found))
 
 
-@app.command(
+@command(
+    app,
     "export",
-    epilog=examples("noria runtime export", "noria runtime export python-science --output science.tar.gz"),
+    examples=["noria runtime export", "noria runtime export python-science --output science.tar.gz"],
 )
 def export_to_file(
     name: NameArgument = "python",
     output: Annotated[
         Path, typer.Option("--output", "-o", metavar="PATH", help="The file to write, or a folder for it.")
     ] = Path(),
-) -> None:
+) -> Output:
     """Write an installed runtime and its licence texts to one file.
 
     `noria runtime import` installs that file on another machine, without a network.
     """
     path = export_runtime(name, output.expanduser())
-    size = f"{path.stat().st_size / 1e6:,.0f} MB"
-    print(f"wrote {path} ({size}); install it elsewhere with: noria runtime import {shlex.quote(path.name)}")
+    size = path.stat().st_size
+    advice = f"install it elsewhere with: noria runtime import {shlex.quote(path.name)}"
+    text = f"wrote {path} ({size / 1e6:,.0f} MB); {advice}"
+    return Output(text, {"name": name, "file": str(path), "bytes": size})
 
 
-@app.command("import", epilog=examples("noria runtime import science.tar.gz"))
+@command(app, "import", examples=["noria runtime import science.tar.gz"])
 def import_from_file(
     file: Annotated[Path, typer.Argument(help="A file from `noria runtime export`.")],
-) -> None:
+) -> Output:
     """Install a runtime from an exported file.
 
     Checks the file against the pinned program id, so you need not trust its source, and compiles it.
     """
     with stderr_progress() as progress:
         found = import_runtime(file.expanduser(), progress=progress)
-    print(f"{found.name} is ready: program 0x{found.program_id.hex()}")
+    return Output(f"{found.name} is ready: program 0x{found.program_id.hex()}", _installed_values(found))
 
 
-@app.command("verify", epilog=examples("noria runtime verify", "noria runtime verify --rebuild"))
+@command(app, "verify", examples=["noria runtime verify", "noria runtime verify --rebuild"])
 def verify_runtime(
     name: NameArgument = "python",
     rebuild_it: Annotated[
         bool, typer.Option("--rebuild", help="Also rebuild the snapshot from the package and compare ids.")
     ] = False,
     wheel: WheelOption = None,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output:
     """Check an installed runtime against its pinned id.
 
     The exit code is 1 if they differ.
     """
     found = installed(name)
-    print(f"{found.path} matches the pinned program 0x{found.program_id.hex()}")
+    matches = f"{found.path} matches the pinned program 0x{found.program_id.hex()}"
     if not (rebuild_it or wheel):
-        return
+        return Output(matches, _installed_values(found) | {"rebuilt": False})
+    if not json_output:
+        print(matches)
     with stderr_progress() as progress:
         made = rebuild(name, progress=progress, wheel=wheel)
     pin = pinned(name)
     rebuilding = f"rebuilding from {pin.package} {pin.version}"
     if made != pin.program_id:
         raise OperationError(f"{rebuilding} gives program 0x{made.hex()}, not the pinned one")
-    print(f"{rebuilding} gives the same program")
+    return Output(f"{rebuilding} gives the same program", _installed_values(found) | {"rebuilt": True})
+
+
+def _runtime_values(name: str) -> dict[str, Any]:
+    pin = pinned(name)
+    path = None
+    try:
+        path = str(installed(name).path)
+        state = "installed"
+    except RuntimeMissing:
+        state = "not installed"
+    except RuntimeDamaged:
+        state = "damaged"
+    return {
+        "name": name,
+        "state": state,
+        "program_id": f"0x{pin.program_id.hex()}",
+        "source": f"{pin.package} {pin.version}",
+        "summary": pin.summary,
+        "packages": pin.packages,
+        "licence": pin.licence,
+        "licence_texts": str(licences_path(pin)),
+        "path": path,
+    }
+
+
+def _installed_values(runtime: Runtime) -> dict[str, Any]:
+    return {"name": runtime.name, "program_id": runtime.program_id, "path": str(runtime.path)}

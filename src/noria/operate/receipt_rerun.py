@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from noria.cli.run.display import STATUS_NAMES, WALL_SECONDS, run_unit
+from noria.batch.reporting import QUIET, Reporter
+from noria.batch.units import STATUS_NAMES, WALL_SECONDS, run_unit
 from noria.client.receipt_files import CheckedFile
 from noria.inference.engine.errors import InferenceProblem
 from noria.inference.engine.language_model import LanguageModel
@@ -41,7 +42,7 @@ class Rerun:
         return [f"run again with the model {self.model}: the same status, output and fuel", *texts]
 
 
-def rerun(file: Path, checked: CheckedFile) -> Rerun:
+def rerun(file: Path, checked: CheckedFile, reporter: Reporter = QUIET) -> Rerun:
     """Run a receipt's unit and compare. May raise `CannotRerun`, `WrongResult` or a pool's error."""
     if checked.program == NATIVE_PROGRAM:
         raise CannotRerun(f"{file} is the receipt of a native call, which other machines need not reproduce")
@@ -61,7 +62,8 @@ def rerun(file: Path, checked: CheckedFile) -> Rerun:
     given = checked.input
     source = model.sources()[checked.program]
     seconds = max(WALL_SECONDS, model_seconds(checked.fuel_limit))
-    outcome = run_unit(title, lambda pool: pool.submit(source, given, checked.fuel_limit), seconds).result()
+    future = run_unit(title, lambda pool: pool.submit(source, given, checked.fuel_limit), seconds, reporter)
+    outcome = future.result()
     if difference := _difference(checked, outcome):
         miners = ", ".join(checksum_address(replica.miner) for replica in checked.replicas)
         raise WrongResult(

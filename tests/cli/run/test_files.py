@@ -13,8 +13,9 @@ import msgspec
 import pytest
 
 from noria.batch.folder import UnitFolder
-from noria.batch.job.map import stage_of
+from noria.batch.job.batch_job import stage_of
 from noria.batch.map import LineMap
+from noria.cli.run.display import TERMINAL
 from noria.work.capture.scripts import read_script
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from tests.cli.command import assert_one_line_error, noria_here
@@ -222,7 +223,7 @@ def test_a_script_that_looks_for_files_which_stay_here_gets_a_warning(capsys, no
     script = Path("code/find.py")
     put({script: f"def main(name):\n    {code}\n", "code/tables/a": ""})
     for names, expected in (((), missing), (("my dätä", "code/tables"), None)):
-        folder = UnitFolder(names, script=script)
+        folder = UnitFolder(names, script=script, reporter=TERMINAL)
         folder.function(read_script(script), "main")
         for _ in range(2):
             folder.lookups.check(([argument], {}))
@@ -242,7 +243,7 @@ def test_a_script_that_looks_for_files_which_stay_here_gets_a_warning(capsys, no
 def test_a_script_that_uses_times_or_a_folder_named_tmp_gets_a_warning(capsys, noria, code, argument, words):
     script = Path("find.py")
     put({script: f"def main(name):\n    {code}\n"})
-    folder = UnitFolder(["my dätä"], script=script)
+    folder = UnitFolder(["my dätä"], script=script, reporter=TERMINAL)
     folder.function(read_script(script), "main")
     for _ in range(2):
         folder.lookups.check(([argument], {}))

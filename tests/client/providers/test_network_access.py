@@ -183,14 +183,13 @@ async def test_stopped_finality_is_reported(
     assert "final for 5 epochs" in printed.out
 
 
-async def test_the_program_list_skips_removed_blocks(
-    nodes: list[Node], capsys: pytest.CaptureFixture[str]
-) -> None:
+async def test_the_program_list_skips_removed_blocks(nodes: list[Node]) -> None:
+    warned: list[str] = []
     removed = Refusal(4444, "block 0 was removed; this node keeps blocks from 3: ask an archive node")
     nodes[0].answers["eth_getLogs"] = lambda wanted: [] if wanted["fromBlock"] == "0x3" else removed
     async with RpcAccess(nodes[0].url) as access:
-        assert await _published(access) == []
-    assert "before block 3 are not listed" in capsys.readouterr().err
+        assert await _published(access, warned.append) == []
+    assert "before block 3 are not listed" in warned[0]
 
 
 def test_reported_nodes_follow_known_ones_and_must_be_other_machines() -> None:

@@ -5,8 +5,8 @@ import tarfile
 
 import pytest
 
-from noria.cli.example import example
 from noria.node.devnet.processes import kill_node
+from noria.operate.examples import copy_example
 from tests.client.runtime import python_runtime
 from tests.hosting.client.network import hosting_network
 from tests.pages.conftest import browser  # noqa: F401
@@ -32,7 +32,7 @@ def reload(tab, url: str) -> str:
 @pytest.mark.parametrize("miners", [6, pytest.param(10, marks=pytest.mark.soak)])
 def test_a_post_survives_every_original_host(browser, tmp_path, monkeypatch, miners):  # noqa: F811
     python_runtime()
-    example("notes", folder := tmp_path / "notes")
+    copy_example("notes", folder := tmp_path / "notes")
     monkeypatch.chdir(folder)
     deploy = "deploy", "app.py", "--name", "notes"
     with hosting_network(tmp_path, miners, first_hosts=False) as owner, browser.tab() as tab:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Final
 
+from noria.batch.reporting import Reporter
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.text import one_line
 
@@ -20,6 +20,6 @@ class MalformedLine(ValueError, Error):
     """One line, row or element is invalid. The others are unaffected."""
 
 
-def warn(name: str, text: str) -> None:
+def warn(reporter: Reporter, name: str, text: str) -> None:
     """Tell the user that a file may not mean what it was read as."""
-    print(f"warning: {name}: {one_line(text)}", file=sys.stderr)
+    reporter.warn(f"{name}: {one_line(text)}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, TypeAlias
@@ -10,6 +9,7 @@ from typing import Any, Final, TypeAlias
 from noria.batch.inputs.errors import InputError, MalformedLine, warn
 from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.parameters import FunctionParameters
+from noria.batch.reporting import Reporter
 
 Calls: TypeAlias = Iterator[tuple[int, Arguments | MalformedLine]]
 _Rows: TypeAlias = list[dict[str, Any]]
@@ -17,7 +17,7 @@ _Rows: TypeAlias = list[dict[str, Any]]
 _REMEDY: Final = 'for one call per row, save the table with to_json(orient="records")'
 
 
-def unfold_table(calls: Calls, name: str, parameters: FunctionParameters | None) -> Calls:
+def unfold_table(calls: Calls, name: str, parameters: FunctionParameters | None, reporter: Reporter) -> Calls:
     """Yield one call per row if a file's only value is a table, and otherwise the file's own calls.
 
     Raises
@@ -33,7 +33,7 @@ def unfold_table(calls: Calls, name: str, parameters: FunctionParameters | None)
     is_unclear = _have_same_keys(named.values()) or _are_equally_long(named.values())
     others = list(islice(calls, 1)) if rows is not None or is_unclear else []
     if rows is not None and not others:
-        print(f"{name}: {len(rows)} rows of a pandas table", file=sys.stderr)
+        reporter.note(f"{name}: {len(rows)} rows of a pandas table")
         yield from ((number, ([], row)) for number, row in enumerate(rows, start=1))
         return
     if is_unclear and not others:
@@ -41,18 +41,24 @@ def unfold_table(calls: Calls, name: str, parameters: FunctionParameters | None)
             raise InputError(
                 f"{name} could be one call or a table: {_REMEDY}; for one call, rename it to .jsonl"
             )
-        warn(name, f"the file is one call with whole columns: {_REMEDY}, or confirm by renaming it to .jsonl")
+        warn(
+            reporter,
+            name,
+            f"the file is one call with whole columns: {_REMEDY}, or confirm by renaming it to .jsonl",
+        )
     yield first
     yield from others
     yield from calls
 
 
-def warn_of_table(calls: Calls, name: str, parameters: FunctionParameters | None) -> Calls:
+def warn_of_table(
+    calls: Calls, name: str, parameters: FunctionParameters | None, reporter: Reporter
+) -> Calls:
     """Yield the calls of JSON Lines without reading ahead, and warn if the first one looks like a table."""
     for number, arguments in islice(calls, 1):
         named = _named(arguments)
         if _rows(named, parameters) is not None or (len(named) > 1 and _have_same_keys(named.values())):
-            warn(name, f"line {number} looks like a whole table, but is one call: {_REMEDY}")
+            warn(reporter, name, f"line {number} looks like a whole table, but is one call: {_REMEDY}")
         yield number, arguments
     yield from calls
 

@@ -10,9 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePath
-from typing import Annotated, BinaryIO, Final, TypeAlias
-
-import typer
+from typing import BinaryIO, Final
 
 from noria.batch.inputs.columns import form_of
 from noria.batch.inputs.encodings import UTF8, Utf8Detector, as_text, check_utf8, find_encoding
@@ -30,34 +28,13 @@ from noria.batch.inputs.json_values import (
 from noria.batch.inputs.parameters import FunctionParameters
 from noria.batch.inputs.table_layout import LINES, TableLayout, find_layout
 from noria.batch.inputs.tables import Table
-from noria.cli.run.display import STDIO
+from noria.batch.reporting import QUIET, Reporter
+from noria.batch.unit_io import STDIO
 from noria.primitives.errors import BadArgument
 
 HEAD_BYTES: Final = 1 << 16
 _LINES: Final = (".jsonl", ".ndjson", ".jl")
 _TABLES: Final = (".csv", ".tsv", ".tab")
-
-MAP_HELP: Final = (
-    "Call the function once per JSON line, JSON array element, table row or line of a plain list. Arrays "
-    "give positional arguments; objects and rows give keyword arguments; any other value is a single "
-    "argument. Use - for standard input."
-)
-EncodingOption: TypeAlias = Annotated[
-    str | None,
-    typer.Option(
-        metavar="NAME",
-        help="Encoding of the --map file, such as cp1252.",
-        show_default="its byte-order mark, or UTF-8",
-    ),
-]
-TextOption: TypeAlias = Annotated[
-    list[str] | None,
-    typer.Option("--text", metavar="COLUMN", help="Read a column of a --map table as text. May be repeated."),
-]
-DecimalOption: TypeAlias = Annotated[
-    str | None,
-    typer.Option(metavar="MARK", help="Decimal mark of a --map table: '.' or ','.", show_default="detected"),
-]
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +92,10 @@ class Inputs:
 
 @contextmanager
 def open_inputs(
-    name: str | None, parameters: FunctionParameters | None, input_format: InputFormat
+    name: str | None,
+    parameters: FunctionParameters | None,
+    input_format: InputFormat,
+    reporter: Reporter = QUIET,
 ) -> Iterator[Inputs]:
     """Open the inputs of a map.
 
@@ -127,6 +107,8 @@ def open_inputs(
         The function's parameters, if known.
     input_format
         The user's format options for the input.
+    reporter
+        Learns how the input was read.
 
     Raises
     ------
@@ -142,7 +124,7 @@ def open_inputs(
         stream: BinaryIO
         stream = sys.stdin.buffer if name == STDIO else stack.enter_context(Path(name).open("rb"))
         shown = "standard input" if name == STDIO else PurePath(name).name
-        yield _read(stack, stream, shown, PurePath(name).suffix.lower(), parameters, input_format)
+        yield _read(stack, stream, shown, PurePath(name).suffix.lower(), parameters, input_format, reporter)
 
 
 def _read(
@@ -152,6 +134,7 @@ def _read(
     suffix: str,
     parameters: FunctionParameters | None,
     input_format: InputFormat,
+    reporter: Reporter,
 ) -> Inputs:
     is_file = stream.seekable()
     start = stream.tell() if is_file else 0
@@ -164,7 +147,7 @@ def _read(
     sample = io.IncrementalNewlineDecoder(None, translate=True).decode(
         head[mark_bytes:].decode(encoding, "replace"), final=True
     )
-    plain_list = _list_layout(sample, name, suffix, parameters)
+    plain_list = _list_layout(sample, name, suffix, parameters, reporter)
     kind = "table" if plain_list else _kind_of(sample, suffix, parameters)
     if kind == "table" and not is_file:
         # A column's type depends on all its cells, so buffer the whole table.
@@ -180,9 +163,9 @@ def _read(
             stream, name, encoding, parameters, input_format.texts, input_format.decimal, plain_list
         )
         if table.summary:
-            print(f"{name}: {table.rows} rows; {table.summary}", file=sys.stderr)
+            reporter.note(f"{name}: {table.rows} rows; {table.summary}")
         for warning in table.warnings:
-            warn(name, warning)
+            warn(reporter, name, warning)
         return Inputs(table.calls(), table.rows)
     if input_format.texts or input_format.decimal:
         option = "--text" if input_format.texts else "--decimal"
@@ -196,7 +179,8 @@ def _read(
         kind = "document"
     elif kind == "lines" and suffix not in _LINES and exceeds_one_call(sample, parameters):
         kind = "document" if not is_file or _is_one_array(stream, encoding) else kind
-    total = _count_lines(stream) if kind == "lines" and is_file and encoding == UTF8 else None
+    is_countable = kind == "lines" and is_file and encoding == UTF8
+    total = _count_lines(stream) if is_countable and reporter.shows_progress else None
     calls = (
         read_document(stream, name, encoding)
         if kind == "document"
@@ -205,12 +189,12 @@ def _read(
     if not sample.lstrip().startswith("{") or suffix in _LINES:
         return Inputs(calls, total)
     if kind == "lines" and not is_file:
-        return Inputs(warn_of_table(calls, name, parameters))
-    return Inputs(unfold_table(calls, name, parameters), None if total == 1 else total)
+        return Inputs(warn_of_table(calls, name, parameters, reporter))
+    return Inputs(unfold_table(calls, name, parameters, reporter), None if total == 1 else total)
 
 
 def _list_layout(
-    sample: str, name: str, suffix: str, parameters: FunctionParameters | None
+    sample: str, name: str, suffix: str, parameters: FunctionParameters | None, reporter: Reporter
 ) -> TableLayout | None:
     """Return the layout of a plain list for a function of one argument, or None for any other input."""
     if parameters is None or parameters.single is None or suffix in (*_LINES, *_TABLES, ".json"):
@@ -235,7 +219,9 @@ def _list_layout(
         if suffix != ".txt" or is_numbers or len(parameters.names) > 1:
             return None
         warn(
-            name, f"each whole line is one text: if the file is a table, name a column {parameters.single!r}"
+            reporter,
+            name,
+            f"each whole line is one text: if the file is a table, name a column {parameters.single!r}",
         )
     return TableLayout(LINES, has_hint=False, header=0, names=(parameters.single,))
 
@@ -326,10 +312,8 @@ class _Joined(io.RawIOBase):
         return len(data)
 
 
-def _count_lines(stream: BinaryIO) -> int | None:
-    """Count a file's non-blank lines if a progress bar needs the total."""
-    if not sys.stderr.isatty():
-        return None
+def _count_lines(stream: BinaryIO) -> int:
+    """Count a file's non-blank lines."""
     start = stream.tell()
     count = sum(1 for data in stream if data.strip())
     stream.seek(start)

@@ -1,4 +1,4 @@
-"""``noria job run --audit``: keep the results of caught miners out of a map's output."""
+"""Keeps the results of caught miners out of an audited map's output."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.reading import Inputs
 from noria.batch.job.map import ExecutorRunner
 from noria.batch.map import LineMap
+from noria.batch.reporting import REFRESH_SECONDS
 from noria.batch.results import FileResults
-from noria.cli.run.display import REFRESH_SECONDS
 from noria.client.network_futures import AnyNetworkFuture
 from noria.primitives.disk.spool import Extent, Spool
 
@@ -49,7 +49,7 @@ class _AuditedMap:
                 lines.run(Inputs(self._remembered(inputs, spool)))
                 while True:
                     while not self._job.wait(REFRESH_SECONDS):
-                        lines.runner.show(lines.display, lines.counts.finished, "checking earlier results")
+                        lines.runner.show(lines.progress, lines.counts.finished, "checking earlier results")
                     if not (missing := self._correct()):
                         return
                     lines.counts.lines -= len(missing)

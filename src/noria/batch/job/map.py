@@ -7,17 +7,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.batch.folder import UnitFolder
+from noria.batch.job.batch_job import stage_of
 from noria.batch.job.outputs import OutputNotes
 from noria.batch.map import MapRunner
-from noria.cli.run.display import ProgressDisplay
-from noria.cli.run.script import CallResult, decode_outcome, result_record
-from noria.client.job.handle import JobHandle
+from noria.batch.reporting import Progress
+from noria.batch.script import CallResult, decode_outcome, result_record
 from noria.client.network_executor import Executor
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
-from noria.market.requester.status import progress_note
 from noria.primitives.addresses import checksum_address
-from noria.primitives.formatting import count_of
 from noria.work.capture.scripts import ScriptFunction
 from noria.work.units.ids import UnitId, unit_id
 
@@ -97,16 +95,6 @@ class ExecutorRunner(MapRunner):
             record |= {"sealed_unit": receipt.unit_id.hex(), "confidential": self._protection}
         return record
 
-    def show(self, display: ProgressDisplay, done: int, note: str) -> None:
+    def show(self, progress: Progress, done: int, note: str) -> None:
         """Show the job's progress."""
-        display.update(done, note, stage_of(self.job))
-
-
-def stage_of(job: JobHandle) -> str:
-    """Return what a job is doing, for the progress bar."""
-    view = job.view()
-    if view.state != "running":
-        return view.state
-    if any(assignment.upload_bytes for assignment in view.places) and (note := progress_note(view)):
-        return note
-    return count_of(sum(assignment.state == "ready" for assignment in view.places), "miner")
+        progress.update(done, note, stage_of(self.job))

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-import sys
 from pathlib import Path
 
+from noria.batch.reporting import Reporter
 from noria.client.job.handle import JobHandle
 from noria.client.stored_jobs.store import opened_journal
 from noria.market.requester.journal import JournalError
@@ -16,7 +16,8 @@ from noria.primitives.text import one_line
 class OutputNotes:
     """The notes of one job whose results go to a file or folder. A failure never stops the job."""
 
-    def __init__(self, job: JobHandle, results: Path | None) -> None:
+    def __init__(self, job: JobHandle, results: Path | None, reporter: Reporter) -> None:
+        self._reporter = reporter
         self._job = job
         self._results = results
         self._listing: UnitListing | None = None
@@ -31,7 +32,7 @@ class OutputNotes:
                 self._listing.note_output(unit, output)
         except JournalError as error:
             self._results = None
-            print(one_line(f"warning: `noria web` will not find the results: {error}"), file=sys.stderr)
+            self._reporter.warn(one_line(f"`noria web` will not find the results: {error}"))
 
     def close(self) -> None:
         """Close the journal."""

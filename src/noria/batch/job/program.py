@@ -1,37 +1,28 @@
-"""``noria job run program.wasm``: runs a WebAssembly program on miners, once per input."""
+"""Runs a WebAssembly program on miners, once per input."""
 
 from __future__ import annotations
 
-import json
-import sys
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import wait
+from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from noria.batch.folder import UnitFolder
-from noria.batch.job.map import stage_of
+from noria.batch.job.batch_job import BatchJob, stage_of
 from noria.batch.job.outputs import OutputNotes
+from noria.batch.reporting import REFRESH_SECONDS, Progress, Reporter
 from noria.batch.tasks import ProgramTask
-from noria.cli.run.display import (
-    REFRESH_SECONDS,
-    STATUS_NAMES,
-    ProgressDisplay,
-    UnitNotOk,
-    read_input,
-    show_log,
-    summary,
-    writer,
-)
-from noria.cli.run.program import output_fields
+from noria.batch.unit_io import file_writer, read_input
+from noria.batch.units import UnitNotOk
 from noria.client.errors import UnitFailed
 from noria.client.network_futures import NetworkFuture
 from noria.client.program_executor import ProgramExecutor
 from noria.client.random_streams import TooFewStreams
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.errors import JobError, NoAgreement, NoMachine, UnitRefused
-from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.text import one_line
 from noria.work.units.receipts import Status
@@ -40,31 +31,47 @@ IN_FLIGHT_MAX: Final = 64
 """Most inputs queued or running at once."""
 
 
-def run_inputs(
-    executor: ProgramExecutor,
-    tasks: Sequence[ProgramTask],
-    receipts: Path | None,
-    notes: OutputNotes,
-    folder: UnitFolder,
-    *,
-    as_json: bool,
-) -> None:
-    """Run the program once per input and write the outputs in order. With audits, it writes them last.
+@dataclass(frozen=True, slots=True)
+class ProgramResult:
+    """The settled unit of one input. Its output is empty unless its status is ok."""
 
-    Parameters
+    task: ProgramTask
+    future: NetworkFuture[bytes]
+    status: Status
+    output: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ProgramMap:
+    """A program, its inputs, and the places for its results.
+
+    Attributes
     ----------
-    executor
-        Executor that runs the program on miners.
     tasks
-        The inputs and their output files.
+        The inputs and their output files, from `plan_tasks`.
+    on_result
+        Receives each result, after its output and its receipt are written.
+    on_output
+        Receives the output of a task that has no output file.
+    results
+        The file or folder that holds the outputs, for `noria web`.
     receipts
-        Folder for receipt files, or None to save none.
-    notes
-        Receives the file of each output.
-    folder
-        Saves the files that the units return.
-    as_json
-        Print one line of JSON per input to standard output.
+        An existing folder for receipt files, or None to save none.
+    developer
+        The address that gets the program's royalty.
+    """
+
+    program: Path
+    tasks: Sequence[ProgramTask]
+    on_result: Callable[[ProgramResult], None]
+    on_output: Callable[[bytes], None] | None = None
+    results: Path | None = None
+    receipts: Path | None = None
+    developer: str | None = None
+
+
+def run_inputs(job: BatchJob, request: ProgramMap, folder: UnitFolder) -> None:
+    """Run the program once per input and write the outputs in order. With audits, it writes them last.
 
     Raises
     ------
@@ -73,19 +80,36 @@ def run_inputs(
     OperationError
         If a unit could not run, or one of several failed.
     """
+
+    def connect() -> ProgramExecutor:
+        return ProgramExecutor(
+            request.program, job.budget, progress=False, developer=request.developer, **job.options
+        )
+
+    with (
+        job.executor(connect, folder) as executor,
+        closing(OutputNotes(executor.job, request.results, job.reporter)) as notes,
+    ):
+        _run_tasks(executor, request, notes, folder, job.reporter)
+
+
+def _run_tasks(
+    executor: ProgramExecutor, request: ProgramMap, notes: OutputNotes, folder: UnitFolder, reporter: Reporter
+) -> None:
+    tasks = request.tasks
     failed: list[OperationError] = []
-    with ProgressDisplay("units", len(tasks)) as display:
-        futures = _audited(executor, tasks, display) if executor.choice.audit else _futures(executor, tasks)
+    with reporter.progress("units", len(tasks)) as progress:
+        futures = _audited(executor, tasks, progress) if executor.choice.audit else _futures(executor, tasks)
         for done, (task, future) in enumerate(futures):
             while not wait([future], REFRESH_SECONDS).done:
-                display.update(done, f"{done:,} of {len(tasks):,}", stage_of(executor.job))
-            problem = _write_result(task, future, receipts, folder, as_json=as_json)
+                progress.update(done, f"{done:,} of {len(tasks):,}", stage_of(executor.job))
+            problem = _write_result(task, future, request, folder)
             if problem is None:
                 notes.note(future.receipt.unit_id, task.output)
             else:
                 failed.append(problem)
                 if len(tasks) > 1:
-                    print(one_line(str(problem)), file=sys.stderr)
+                    reporter.note(one_line(str(problem)))
     if failed and len(tasks) == 1:
         raise failed[0]
     if failed:
@@ -108,7 +132,7 @@ def _futures(
 
 
 def _audited(
-    executor: ProgramExecutor, tasks: Sequence[ProgramTask], display: ProgressDisplay
+    executor: ProgramExecutor, tasks: Sequence[ProgramTask], progress: Progress
 ) -> Iterator[tuple[ProgramTask, NetworkFuture[bytes]]]:
     """Run all inputs and their corrections, then yield the final futures. Those without a result are last."""
     reruns: list[NetworkFuture[bytes]] = []
@@ -116,10 +140,10 @@ def _audited(
     futures: list[NetworkFuture[bytes]] = []
     for _, future in _futures(executor, tasks):
         while not wait([future], REFRESH_SECONDS).done:
-            display.update(len(futures), f"{len(futures):,} of {len(tasks):,}", stage_of(executor.job))
+            progress.update(len(futures), f"{len(futures):,} of {len(tasks):,}", stage_of(executor.job))
         futures.append(future)
     while not executor.job.wait(REFRESH_SECONDS):
-        display.update(len(tasks), "checking earlier results", executor.job.state)
+        progress.update(len(tasks), "checking earlier results", executor.job.state)
     latest = {each.submission: each for each in reruns if each.settled}
     futures = [latest.get(number, each) for number, each in enumerate(futures)]
     for correction in executor.job.corrections:
@@ -130,14 +154,9 @@ def _audited(
 
 
 def _write_result(
-    task: ProgramTask,
-    future: NetworkFuture[bytes],
-    receipts: Path | None,
-    folder: UnitFolder,
-    *,
-    as_json: bool,
+    task: ProgramTask, future: NetworkFuture[bytes], request: ProgramMap, folder: UnitFolder
 ) -> OperationError | None:
-    """Write a unit's output, receipt and summary. Return an error if the unit failed."""
+    """Write a unit's output, receipt and files. Return an error if the unit failed."""
     status = Status.OK
     output = b""
     try:
@@ -146,38 +165,17 @@ def _write_result(
         status = error.status
     except (NoAgreement, NoMachine, UnitRefused) as error:
         return OperationError(f"{task.name}: not run: {error}")
-    if status is Status.OK and (task.output is not None or not as_json):
-        with writer(task.output) as write:
-            write(output)
-    if receipts is not None:
-        future.receipt.save(receipts / f"{future.receipt.unit_id.hex()}.json")
-    if as_json:
-        print(json.dumps(_report(task, future, status, output)), flush=True)
-    else:
-        show_log(future.log.encode())
-        line = f"{summary(status, future.fuel, future.seconds)}, {len(future.receipt.miners)} miners"
-        print(one_line(f"{task.name}: {line}"), file=sys.stderr)
+    if status is Status.OK:
+        if task.output is not None:
+            with file_writer(task.output) as write:
+                write(output)
+        elif request.on_output is not None:
+            request.on_output(output)
+    if request.receipts is not None:
+        future.receipt.save(request.receipts / f"{future.receipt.unit_id.hex()}.json")
+    request.on_result(ProgramResult(task, future, status, output))
     try:
         folder.save(future.files, future.receipt.unit_id, task.files)
     except FileExistsError as error:
         return OperationError(f"{task.name}: {error}")
     return None if status is Status.OK else UnitNotOk.of(f"{task.name}: the unit", status)
-
-
-def _report(task: ProgramTask, future: NetworkFuture[bytes], status: Status, output: bytes) -> dict[str, Any]:
-    receipt = future.receipt
-    report: dict[str, Any] = {
-        "input": task.input,
-        "output_file": None if task.output is None else str(task.output),
-        "status": int(status),
-        "ending": STATUS_NAMES[status],
-        "fuel": future.fuel,
-        "unit": receipt.unit_id.hex(),
-        "output_id": receipt.output_id.hex(),
-        "log": future.log,
-        "cost_wei": str(future.cost),
-        "miners": [checksum_address(miner) for miner in receipt.miners],
-    }
-    if future.files:
-        report["files"] = sorted(future.files)
-    return report | (output_fields(output) if task.output is None and status is Status.OK else {})

@@ -14,8 +14,8 @@ from typing import Final
 from noria.batch.inputs.encodings import UTF8, as_text, check_utf8, find_encoding, wrong_encoding
 from noria.batch.inputs.errors import LINE_BYTES_MAX, InputError
 from noria.batch.inputs.reading import HEAD_BYTES
-from noria.cli.run.display import STDIO
-from noria.cli.shared.output import warn
+from noria.batch.reporting import QUIET, Reporter
+from noria.batch.unit_io import STDIO
 from noria.native.calls import MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import BadArgument, bad_argument
 
@@ -46,13 +46,15 @@ class Line:
         return "the command" if self.text is None else f"line {self.number} ({self.text[:60]})"
 
 
-def plan_lines(template: Sequence[str], map_file: str | None, encoding: str | None) -> list[Line]:
+def plan_lines(
+    template: Sequence[str], map_file: str | None, encoding: str | None, reporter: Reporter = QUIET
+) -> list[Line]:
     """Return all calls, or raise `BadArgument` or `InputError` if one of them could not be sent."""
     has_placeholder = any(PLACEHOLDER in word for word in template)
     if not template[0]:
         raise BadArgument("the command is empty: write it after --")
     if map_file is None and has_placeholder:
-        warn("the command gets {} as it stands: add --map FILE if its lines should replace that")
+        reporter.warn("the command gets {} as it stands: add --map FILE if its lines should replace that")
     if map_file is not None and not has_placeholder:
         raise BadArgument(
             "the command has no {}, so every line of --map would run the same: write {} where the line "

@@ -1,12 +1,10 @@
-"""Runs a command's lines, records their endings, and prints their outputs in the order of the lines."""
+"""Runs a command's lines, records their endings, and delivers these in the order of the lines."""
 
 from __future__ import annotations
 
-import json
 import shlex
-import sys
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -14,12 +12,11 @@ from queue import Empty, SimpleQueue
 from typing import Final
 
 from noria.batch.folder import UnitFolder
-from noria.batch.job.map import stage_of
+from noria.batch.job.batch_job import stage_of
 from noria.batch.native.lines import Line
 from noria.batch.native.record import Ending, RunRecord
-from noria.cli.run.display import REFRESH_SECONDS, ProgressDisplay, UnitNotOk, show_log, writer
-from noria.cli.run.program import output_fields
-from noria.cli.shared.output import note
+from noria.batch.reporting import QUIET, REFRESH_SECONDS, Reporter
+from noria.batch.units import UnitNotOk
 from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.market.requester.errors import NoAgreement
 from noria.native.client.executor import NativeExecutor
@@ -37,6 +34,8 @@ _PAID: Final = (UnitFailed, NoAgreement, FileExistsError)
 class CommandMap:
     """One run over the lines. A line is due unless it has succeeded and its files are in the output folder.
 
+    `on_ending` receives the endings in the order of the lines, also those of earlier runs.
+
     Attributes
     ----------
     due
@@ -49,28 +48,33 @@ class CommandMap:
         lines: Sequence[Line],
         record: RunRecord,
         folder: UnitFolder,
-        as_json: bool,
+        on_ending: Callable[[Line, Ending], None],
+        reporter: Reporter = QUIET,
     ) -> None:
         self._template = template
         self._record = record
         self._folder = folder
-        self._as_json = as_json
+        self._on_ending = on_ending
+        self._reporter = reporter
         self.due: deque[tuple[Line, int]] = deque()
         for line in lines:
             ending = record.read(line)
             if ending is None or ending.error is not None or folder.lacks(ending.files):
                 self.due.append((line, 0 if ending is None else ending.attempt + 1))
-        self._unprinted, self._open = deque(lines), {line for line, _ in self.due}
-        self._total, self._earlier = len(lines), len(lines) - len(self.due)
+        self._undelivered = deque(lines)
+        self._open = {line for line, _ in self.due}
+        self._total = len(lines)
+        self._earlier = len(lines) - len(self.due)
         self._ended: SimpleQueue[tuple[Line, Exception | None, bool]] = SimpleQueue()
-        self._done = self._failed = 0
+        self._done = 0
+        self._failed = 0
         self._failure: Exception | None = None
         self._obstacle: Exception | None = None
 
     def run(self, executor: NativeExecutor, *, is_resumable: bool) -> None:
         """Run the due lines. After an error that is not a line's result, only wait for the ordered ones."""
         in_flight = 0
-        with ProgressDisplay(one_line(self._template[0]), self._total) as display:
+        with self._reporter.progress(one_line(self._template[0]), self._total) as progress:
             while in_flight or (self.due and not self._obstacle):
                 while self.due and not self._obstacle and in_flight < IN_FLIGHT_MAX and self._ended.empty():
                     line, attempt = self.due.popleft()
@@ -83,36 +87,26 @@ class CommandMap:
                 with suppress(Empty):
                     ended = self._ended.get(timeout=REFRESH_SECONDS)
                     in_flight -= 1
-                    with display.paused():
+                    with progress.paused():
                         self._count(*ended)
-                        self.print_ready()
+                        self.deliver_ready()
                 finished = self._total - len(self._open)
-                display.update(finished, f"{finished:,} of {self._total:,}", stage_of(executor.job))
+                progress.update(finished, f"{finished:,} of {self._total:,}", stage_of(executor.job))
 
-    def print_ready(self, *, skips_open: bool = False) -> None:
-        """Print the outputs up to the first line that has not ended, also those of earlier runs."""
-        while self._unprinted and (skips_open or self._unprinted[0] not in self._open):
-            if (line := self._unprinted.popleft()) in self._open:
+    def deliver_ready(self, *, skips_open: bool = False) -> None:
+        """Deliver the endings up to the first line that has not ended, also those of earlier runs."""
+        while self._undelivered and (skips_open or self._undelivered[0] not in self._open):
+            if (line := self._undelivered.popleft()) in self._open:
                 continue
             if (ending := self._record.read(line)) is None:
                 raise OperationError("the output folder was deleted during the run: repeat the command")
-            if self._as_json:
-                result = output_fields(ending.stdout) if ending.error is None else {"error": ending.error}
-                fields = {"log": ending.log, "files": ending.files, "cost_wei": ending.cost_wei}
-                print(json.dumps({"line": line.number, "input": line.text, **result, **fields}), flush=True)
-            elif ending.error is None:
-                stdout = ending.stdout
-                with writer(None) as write:
-                    write(
-                        stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout
-                    )
-                show_log(ending.log.encode())
+            self._on_ending(line, ending)
 
     def finish(self, *, is_resumable: bool) -> None:
-        """Take the calls that ended during the shutdown, and print what no later run could print."""
+        """Take the calls that ended during the shutdown, and deliver what no later run could deliver."""
         while not self._ended.empty():
             self._count(*self._ended.get())
-        self.print_ready(skips_open=not is_resumable)
+        self.deliver_ready(skips_open=not is_resumable)
 
     def check(self) -> None:
         """Raise the error that has stopped the run, or `OperationError` if a line has failed."""
@@ -160,6 +154,6 @@ class CommandMap:
             return
         self._failed += 1
         self._failure = error
-        note(f"{line} failed: {error}")
+        self._reporter.note(one_line(f"{line} failed: {error}"))
         for row in error.log.splitlines()[-LOG_LINES:] if isinstance(error, UnitFailed) else ():
-            note(f"| {row[:LINE_LENGTH]}")
+            self._reporter.note(one_line(f"| {row[:LINE_LENGTH]}"))

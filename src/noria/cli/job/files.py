@@ -8,9 +8,8 @@ from typing import Annotated
 
 import typer
 
-from noria.batch.inputs.reading import MAP_HELP
-from noria.cli.run.file_options import FilesOption, OutputDirOption
-from noria.cli.run.program import is_program
+from noria.batch.program import is_program
+from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption
 from noria.primitives.errors import BadArgument
 
 

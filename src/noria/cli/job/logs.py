@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import json
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.client.stored_jobs.store import JobArgument, find_job, job_values, opened_journal
+from noria.cli.job.options import JobArgument
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output, note
+from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
+from noria.client.stored_jobs.store import find_job, job_values, opened_journal
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
-from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
-from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.keys import InvalidKey, recover_address
-from noria.primitives.types import Signature
+from noria.primitives.errors import BadArgument
 from noria.work.results.decode import printable
-from noria.work.units.receipts import ReceiptError, decode_receipt
 
 app = typer.Typer()
 UnitOption = Annotated[
@@ -27,29 +24,21 @@ UnitOption = Annotated[
 ]
 
 
-@app.command("logs", epilog=examples("noria job logs", "noria job logs 12 --unit 5655aa8a"))
+@command(app, "logs", examples=["noria job logs", "noria job logs 12 --unit 5655aa8a"])
 def logs(number: JobArgument = None, unit: UnitOption = None, json_output: JsonOption = False) -> None:
     """Print the beginning of each unit's log. The logs of a confidential job are not stored."""
-    printed = set()
     found, is_confidential = _receipts(number, unit)
-    for receipt in found:
-        # All replicas of a unit have the same log.
-        if receipt.unit in printed or not receipt.log:
-            continue
-        printed.add(receipt.unit)
-        text = receipt.log.decode(errors="replace")
-        if json_output:
-            print(json.dumps({"unit": receipt.unit.hex(), "log": text}))
-            continue
-        for line in printable(text).splitlines():
-            print(f"{receipt.unit.hex()[:8]}  {line}")
+    by_unit = unit_logs(found)
+    for unit_id, log in by_unit.items():
+        text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in printable(log).splitlines())
+        Output(text, {"unit": unit_id.hex(), "log": log}).print(as_json=json_output)
     if is_confidential:
-        typer.echo("the logs of a confidential job are not stored: see its results, or future.log", err=True)
-    elif not printed:
-        typer.echo("no log output", err=True)
+        note("the logs of a confidential job are not stored: see its results, or future.log")
+    elif not by_unit:
+        note("no log output")
 
 
-@app.command("receipts", epilog=examples("noria job receipts", "noria job receipts 12 --json"))
+@command(app, "receipts", examples=["noria job receipts", "noria job receipts 12 --json"])
 def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: JsonOption = False) -> None:
     """List a job's receipts and verify their signatures.
 
@@ -57,16 +46,12 @@ def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: J
     can verify, use `noria job run --receipts FOLDER` or `future.receipt.save`.
     """
     found, _ = _receipts(number, unit)
-    for stored in found:
-        row = _receipt_values(stored)
-        if json_output:
-            print(json.dumps(row))
-        else:
-            price = exact_amount(int(row["price_wei"]))
-            print(
-                f"{row['unit'][2:10]}  {row['miner']} {row['k']}/{row['index']:<6} {row['status']:<12} "
-                f"{row['fuel']:>15,} fuel  {price}"
-            )
+    for row in map(verified_receipt_values, found):
+        text = (
+            f"{row['unit'][2:10]}  {row['miner']} {row['k']}/{row['index']:<6} {row['status']:<12} "
+            f"{row['fuel']:>15,} fuel  {exact_amount(int(row['price_wei']))}"
+        )
+        Output(text, row).print(as_json=json_output)
 
 
 def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
@@ -80,36 +65,8 @@ def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt]
     values = job_values(stored)
     protection = values["confidential"]
     for line in filter(None, [*confidentiality(protection), values["native"]]):
-        typer.echo(line, err=True)
+        note(line)
     chosen = [receipt for receipt in found if receipt.unit.hex().startswith(prefix)]
     if unit is not None and not chosen:
         raise BadArgument(f"the job has no unit {unit}: list its units with `noria job receipts`")
     return chosen, bool(protection)
-
-
-def _receipt_values(stored: StoredReceipt) -> dict[str, Any]:
-    try:
-        receipt = decode_receipt(stored.receipt)
-        signer = recover_address(receipt.leaf().hash, Signature(stored.signature))
-    except (ReceiptError, InvalidKey) as error:
-        raise OperationError(f"a receipt in the journal is damaged: {error}") from None
-    if signer != receipt.miner:
-        raise OperationError(
-            f"receipt {receipt.index} of assignment {receipt.k} in the journal is not signed by its miner"
-        )
-    return {
-        "unit": "0x" + receipt.unit_id.hex(),
-        "miner": checksum_address(receipt.miner),
-        "job": receipt.job,
-        "k": receipt.k,
-        "index": receipt.index,
-        "status": receipt.status.name.lower(),
-        "fuel": receipt.fuel,
-        "weight": receipt.weight,
-        "output_id": "0x" + receipt.output_id.hex(),
-        "price_wei": stored.price,
-        "milliseconds": stored.milliseconds,
-        "sealed": stored.seal is not None,
-        "receipt": "0x" + stored.receipt.hex(),
-        "signature": "0x" + stored.signature.hex(),
-    }

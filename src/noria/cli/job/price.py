@@ -2,40 +2,40 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-import statistics
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from noria.bindings.market.views import read_floor_price
-from noria.cli.run.program import read_module
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import DeveloperOption, NodeOption, address_option, requester_access
+from noria.cli.shared.output import Output, note
 from noria.cli.shared.quantities import parse_fuel
-from noria.client.estimates.quotes import Offer, read_offers
-from noria.client.job.setup import Connected
+from noria.client.estimates.quotes import Offer, read_prices
+from noria.client.programs.inspection import read_module
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import FUEL_PER_CORE_SECOND
-from noria.primitives.types import Address
 from noria.work.results.decode import printable
 from noria.work.units.ids import program_id
 
-EXAMPLES: Final = examples(
-    "noria price",
-    "noria price --node http://127.0.0.1:8545 --json",
-    "noria price --fuel 3e12 --program program.wasm --developer 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
-)
+app = typer.Typer()
 BILLION: Final = 10**9
 
 
-def price(
+@command(
+    app,
+    examples=[
+        "noria price",
+        "noria price --node http://127.0.0.1:8545 --json",
+        "noria price --fuel 3e12 --program program.wasm "
+        "--developer 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
+    ],
+)
+async def price(
     fuel: Annotated[
         str | None, typer.Option(help="Estimate the cost of this much fuel.", metavar="FUEL")
     ] = None,
@@ -56,7 +56,7 @@ def price(
     node: NodeOption = None,
     json_output: JsonOption = False,
     developer: DeveloperOption = None,
-) -> None:
+) -> Output:
     """Show the miners' current prices and load.
 
     A unit costs its fuel times the miner's price at the time of the draw. Use `noria run` to measure a unit's
@@ -66,36 +66,20 @@ def price(
     if developer is not None and program is None:
         raise BadArgument("--developer needs the program: pass --program FILE")
     named = None if developer is None else address_option(developer, "--developer")
-    answer = asyncio.run(_price(node, amount, replicas, ask, program, named))
-    if json_output:
-        print(json.dumps(answer, indent=2))
-    else:
-        _print(answer, with_quotes=ask)
-
-
-async def _price(
-    node: str | None,
-    fuel: int | None,
-    replicas: int,
-    ask: bool,
-    program: Path | None,
-    developer: Address | None,
-) -> dict[str, Any]:
     name = None if program is None else program_id(read_module(program))
     async with requester_access(node) as access:
-        offers, floor = await asyncio.gather(read_offers(access, ask=ask), read_floor_price(access))
-        royalty = 0 if name is None else await Connected(access).royalty(name, developer)
-    rows = [_row(offer) for offer in offers]
-    asks = [offer.terms.ask_price for offer in offers]
-    answer: dict[str, Any] = {"floor": _prices(floor), "miners": rows}
-    if asks:
-        answer["median"] = _prices(int(statistics.median_low(asks)))
+        prices = await read_prices(access, name, named, ask=ask)
+    answer: dict[str, Any] = {"floor": _prices(prices.floor), "miners": list(map(_row, prices.offers))}
+    if prices.offers:
+        answer["median"] = _prices(prices.median)
+    elif not json_output:
+        note("no miner is registered: start one with `noria mine`")
     if name is not None:
-        answer |= {"program": name.hex(), "royalty_wei": str(royalty)}
-    if fuel is not None and asks:
-        wei = (statistics.median_low(asks) + royalty) * fuel * replicas
-        answer["cost"] = {"fuel": fuel, "replicas": replicas, "wei": str(wei), "amount": format_amount(wei)}
-    return answer
+        answer |= {"program": name.hex(), "royalty_wei": str(prices.royalty)}
+    if amount is not None and prices.offers:
+        wei = prices.cost(amount, replicas)
+        answer["cost"] = {"fuel": amount, "replicas": replicas, "wei": str(wei), "amount": format_amount(wei)}
+    return Output("\n".join(_lines(answer, with_quotes=ask)), answer, indent=2)
 
 
 def _row(offer: Offer) -> dict[str, Any]:
@@ -124,29 +108,28 @@ def _prices(wei: int) -> dict[str, str]:
     }
 
 
-def _print(answer: dict[str, Any], *, with_quotes: bool) -> None:
+def _lines(answer: dict[str, Any], *, with_quotes: bool) -> Iterator[str]:
     rows = answer["miners"]
     if not rows:
-        typer.echo("no miner is registered: start one with `noria mine`", err=True)
         return
-    print(f"{'miner':<42} {'NOR per 10⁹ fuel':>17} {'per core-hour':>14} {'wei per fuel':>13}  load")
+    yield f"{'miner':<42} {'NOR per 10⁹ fuel':>17} {'per core-hour':>14} {'wei per fuel':>13}  load"
     for row in rows:
         if row["workers"] is not None:
             busy = f"{row['running']} of {row['workers']} workers busy, {row['queued']} queued"
         else:
             busy = printable(row["problem"]) if with_quotes else ""
-        print(
+        yield (
             f"{row['miner']:<42} {row['nor_per_billion_fuel']:>17} {row['nor_per_core_hour']:>14} "
             f"{row['wei_per_fuel']:>13}  {busy}"
         )
     floor = answer["floor"]
-    print(
+    yield (
         f"floor price: {floor['wei_per_fuel']} wei per fuel (the default limit is {PRICE_FACTOR} times this)"
     )
     if "program" in answer:
         royalty = int(answer["royalty_wei"])
         hint = "" if royalty else " (--developer includes the royalty of a published program)"
-        print(f"program royalty: an extra {royalty:,} wei per fuel{hint}")
+        yield f"program royalty: an extra {royalty:,} wei per fuel{hint}"
     if "cost" in answer:
         cost = answer["cost"]
-        print(f"{cost['fuel']:,} fuel with {cost['replicas']} replicas costs about {cost['amount']}")
+        yield f"{cost['fuel']:,} fuel with {cost['replicas']} replicas costs about {cost['amount']}"

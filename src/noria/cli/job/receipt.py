@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.run.display import TERMINAL
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output
 from noria.client.receipt_enclaves import enclave_values
 from noria.client.receipt_files import CheckedFile, verify_receipt_file
 from noria.operate.receipt_rerun import CannotRerun, rerun
@@ -20,9 +20,7 @@ from noria.work.results.decode import printable
 app = typer.Typer(help="Verify miners' receipts offline.", no_args_is_help=True)
 
 
-@app.command(
-    "verify", epilog=examples("noria receipt verify receipt.json", "noria receipt verify *.json --json")
-)
+@command(app, "verify", examples=["noria receipt verify receipt.json", "noria receipt verify *.json --json"])
 def verify(
     files: Annotated[
         list[Path],
@@ -46,25 +44,22 @@ def verify(
     """
     for file in files:
         checked = verify_receipt_file(file)
+        has_inputs = checked.input is not None or checked.folder is not None
         again = None
         remarks = []
-        if run or (run is None and (checked.input is not None or checked.folder is not None)):
+        if run or (run is None and has_inputs):
             try:
-                again = rerun(file, checked)
+                again = rerun(file, checked, TERMINAL)
                 remarks = again.lines()
             except CannotRerun as reason:
                 if run:
                     raise
                 remarks = [f"the answer itself is NOT checked: {reason}"]
-        if json_output:
-            extra = (
-                {} if checked.input is None and checked.folder is None else {"rerun": again and asdict(again)}
-            )
-            print(json.dumps({"file": str(file), **receipt_values(checked), **extra}))
-        else:
-            print(f"{file}: valid")
-            for line in _lines(checked) + remarks:
-                print(f"  {line}")
+        values = {"file": str(file), **receipt_values(checked)}
+        if has_inputs:
+            values["rerun"] = again and asdict(again)
+        text = "\n  ".join([f"{file}: valid", *_lines(checked), *remarks])
+        Output(text, values).print(as_json=json_output)
 
 
 def receipt_values(checked: CheckedFile) -> dict[str, Any]:

@@ -2,36 +2,39 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
-from noria.batch.inputs.reading import DecimalOption, EncodingOption, TextOption, parse_input_format
-from noria.batch.job.confidential import rule_option
 from noria.cli.job.files import Files
+from noria.cli.job.terms import Terms
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
-from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import DeveloperOption, MaxPriceOption, NodeOption, amount_option
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.quantities import parse_audit, parse_fuel
+from noria.cli.run.file_options import FormatOptions
+from noria.cli.shared.command import command
+from noria.cli.shared.node_access import DeveloperOption, amount_option
+from noria.cli.shared.quantities import parse_fuel
 from noria.market.requester.errors import BudgetSpent
 from noria.primitives.errors import BadArgument, OperationError
 
 BUDGET: Final = "2 NOR"
-EXAMPLES: Final = examples(
-    "noria job run script.py --map inputs.jsonl",
-    "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl --budget '5 NOR'",
-    "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
-    "noria job run script.py --map inputs.jsonl --output results.jsonl --audit 5%",
-    "noria job run script.py --map inputs.jsonl --files data --output-dir results",
-    "noria job run script.py --map records.jsonl --confidential rule.toml",
-    "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
-    "noria job run --native --files a.blend --output-dir frames --map frames.txt -- blender -b a.blend -f {}",
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria job run script.py --map inputs.jsonl",
+        "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl "
+        "--budget '5 NOR'",
+        "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
+        "noria job run script.py --map inputs.jsonl --output results.jsonl --audit 5%",
+        "noria job run script.py --map inputs.jsonl --files data --output-dir results",
+        "noria job run script.py --map records.jsonl --confidential rule.toml",
+        "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
+        "noria job run --native --files a.blend --output-dir frames --map frames.txt "
+        "-- blender -b a.blend -f {}",
+    ],
 )
-
-
-@with_groups
 def run(
     *,
     files: Files,
@@ -43,67 +46,7 @@ def run(
             show_default=f"{BUDGET}; {NATIVE_BUDGET} with --native",
         ),
     ] = None,
-    replicas: Annotated[
-        int | None,
-        typer.Option(
-            min=1,
-            max=8,
-            help="Number of miners that run each unit and must agree.",
-            show_default="2; 1 with --audit, --confidential or --native",
-        ),
-    ] = None,
-    confidence: Annotated[
-        float | None,
-        typer.Option(
-            min=0,
-            max=1,
-            help="Minimum probability that a result is correct. Sets the number of replicas and the share "
-            "of units re-executed locally.",
-        ),
-    ] = None,
-    audit: Annotated[
-        str | None,
-        typer.Option(
-            metavar="SHARE", help="Run each unit once, and a secret share such as 5% again on a second miner."
-        ),
-    ] = None,
-    dispute: Annotated[
-        bool | None,
-        typer.Option(
-            help="Take a caught miner to court for a refund. This needs a deposit and publishes one input.",
-            show_default="ask; yes on a local network",
-        ),
-    ] = None,
-    max_price: MaxPriceOption = None,
-    miners: Annotated[
-        int | None,
-        typer.Option(
-            min=1,
-            max=16,
-            help="Number of miners to draw for the job.",
-            show_default="4, or replicas + 1 if greater; up to 16 while units wait",
-        ),
-    ] = None,
-    deadline: Annotated[
-        float | None,
-        typer.Option(min=1, help="Seconds until any account may close the job.", show_default="none"),
-    ] = None,
-    fuel: Annotated[
-        str | None,
-        typer.Option(
-            metavar="N",
-            help="Fuel limit per unit, such as 2e9.",
-            show_default="what a unit needs, as far as the budget can pay",
-        ),
-    ] = None,
-    confidential: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE",
-            help="Run a script only in enclaves that this rule (TOML) accepts, hidden from the miners.",
-        ),
-    ] = None,
-    node: NodeOption = None,
+    terms: Terms,
     json_output: Annotated[
         bool,
         typer.Option(
@@ -112,9 +55,7 @@ def run(
             "per input.",
         ),
     ] = False,
-    encoding: EncodingOption = None,
-    text: TextOption = None,
-    decimal: DecimalOption = None,
+    formats: FormatOptions,
     seed: Annotated[int | None, typer.Option(help="Chooses other random numbers.")] = None,
     private: Annotated[
         bool,
@@ -149,54 +90,45 @@ def run(
     program or command failed (see `noria run --help`); 130 interrupted.
     """
     from noria.cli.job.running import run_job
-    from noria.client.job.settings import JobOptions
 
     native.check()
     if native.native:
-        of_sandbox: dict[str, object] = {
-            "confidence": confidence,
-            "audit": audit,
-            "dispute": dispute,
-            "fuel": fuel,
-            "seed": seed,
-            "confidential": confidential,
-            "developer": developer,
-            "text": text,
-            "decimal": decimal,
-        }
-        refuse_sandbox_options(files, of_sandbox)
+        refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
     if budget is None:
         budget = NATIVE_BUDGET if native.native else BUDGET
-    if confidence is not None and replicas is not None:
+    if terms.confidence is not None and terms.replicas is not None:
         raise BadArgument("--confidence sets the number of replicas: remove --replicas")
-    limit = None if fuel is None else parse_fuel(fuel)
+    limit = None if terms.fuel is None else parse_fuel(terms.fuel)
     wei = amount_option(budget, "--budget")
-    options = JobOptions(
-        node=node,
-        replicas=replicas,
-        confidence=confidence,
-        audit=None if audit is None else parse_audit(audit),
-        dispute=dispute,
-        max_price=None if max_price is None else amount_option(max_price, "--max-price"),
-        miners=miners,
-        deadline=deadline,
-        fuel_limit=limit,
-        seed=seed,
-        public=False if private else None,
-        confidential=rule_option(confidential, "--confidential"),
-    )
-    input_format = parse_input_format(files.map_file, encoding, text, decimal)
+    options = terms.options(fuel_limit=limit, seed=seed, private=private)
+    input_format = formats.parse(files.map_file)
     if native.native:
         from noria.cli.native.running import run_command
 
-        run_command(files, native, wei, options, encoding, as_json=json_output)
+        run_command(files, native, wei, options, formats.encoding, as_json=json_output)
         return
-    for_programs = files.check(has_rule=confidential is not None, has_developer=developer is not None)
+    for_programs = files.check(has_rule=terms.confidential is not None, has_developer=developer is not None)
     try:
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
     except BudgetSpent:
         advice = _after_spent_budget(has_output=files.output is not None, for_programs=for_programs)
         raise OperationError(f"the budget of {budget} is used up: {advice}") from None
+
+
+def _sandbox_options(
+    terms: Terms, formats: FormatOptions, seed: int | None, developer: str | None
+) -> dict[str, object]:
+    return {
+        "confidence": terms.confidence,
+        "audit": terms.audit,
+        "dispute": terms.dispute,
+        "fuel": terms.fuel,
+        "seed": seed,
+        "confidential": terms.confidential,
+        "developer": developer,
+        "text": formats.text,
+        "decimal": formats.decimal,
+    }
 
 
 def _after_spent_budget(*, has_output: bool, for_programs: bool) -> str:

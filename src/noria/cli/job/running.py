@@ -3,35 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import sys
 import warnings
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from noria.batch.folder import UnitFolder, file_errors
-from noria.batch.inputs.parameters import read_parameters
 from noria.batch.inputs.reading import InputFormat
-from noria.batch.job.audit import run_audited
-from noria.batch.job.confidential import protected_results
-from noria.batch.job.map import ExecutorRunner
-from noria.batch.job.outputs import OutputNotes
-from noria.batch.job.program import run_inputs
-from noria.batch.map import MapRunner, map_lines
+from noria.batch.job.batch_job import BatchJob
+from noria.batch.job.program import ProgramMap, ProgramResult, run_inputs
+from noria.batch.job.script import map_on_miners
+from noria.batch.map import ScriptMap
+from noria.batch.program import output_fields
 from noria.batch.tasks import plan_tasks
+from noria.batch.units import STATUS_NAMES
 from noria.cli.job.files import Files
+from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
+from noria.cli.run.display import summary as unit_summary
 from noria.cli.shared.errors import show_warning
+from noria.cli.shared.output import json_text
 from noria.cli.shared.paid_chain import name_chain
-from noria.client.base_executor import FUEL_LIMIT_LONG
 from noria.client.job.handle import JobHandle
-from noria.client.job.programs import ProgramUnknown
 from noria.client.job.settings import JobOptions
 from noria.client.job.warnings import ResultsCorrected
-from noria.client.network_executor import Executor
-from noria.client.program_executor import ProgramExecutor
-from noria.client.providers.local_network import NoNode
-from noria.market.enclaves.rule import protection_of
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.status import (
     JobView,
@@ -42,14 +35,10 @@ from noria.market.requester.status import (
     shortfalls,
 )
 from noria.node.logs import configure_logging
-from noria.primitives.errors import BadArgument, InvalidOption
+from noria.primitives.addresses import checksum_address
 from noria.primitives.formatting import count_of, short_amount
-from noria.work.capture.scripts import read_script
-
-if TYPE_CHECKING:
-    from noria.native.client.executor import NativeExecutor
-
-E = TypeVar("E", Executor, ProgramExecutor, "NativeExecutor")
+from noria.primitives.text import one_line
+from noria.work.units.receipts import Status
 
 
 def run_job(
@@ -70,105 +59,84 @@ def run_job(
     warnings.showwarning = show_warning
     # This command applies the corrections itself.
     warnings.simplefilter("ignore", ResultsCorrected)
-    jobs: list[JobHandle] = []
+    job = terminal_job(budget, options)
     try:
         with file_errors():
             if for_programs:
-                _run_program(files, budget, options, developer, as_json, jobs)
+                _run_program(job, files, developer, as_json=as_json)
             else:
-                _run_script(files, budget, options, input_format, jobs)
+                _run_script(job, files, input_format)
     finally:
-        for job in jobs:
-            view = job.view()
-            job.dispute(is_interrupted=isinstance(sys.exception(), KeyboardInterrupt))
-            print(json.dumps(costs(view)) if as_json else summary(view), file=sys.stderr)
+        if job.handle is not None:
+            view = job.handle.view()
+            job.handle.dispute(is_interrupted=isinstance(sys.exception(), KeyboardInterrupt))
+            print_costs(view, as_json=as_json)
 
 
-def _run_script(
-    files: Files, budget: int, options: JobOptions, input_format: InputFormat, jobs: list[JobHandle]
-) -> None:
-    script = files.path
-    function = files.function
-    output = files.output
-    source = read_script(script)
-    folder = UnitFolder(
-        files.names or (),
-        files.output_dir,
-        output,
-        files.receipts,
-        script,
-        is_confidential=options.get("confidential") is not None,
+def terminal_job(budget: int, options: JobOptions) -> BatchJob:
+    """Return a job that reports on standard error, and names its chain there."""
+
+    def announce(job: JobHandle) -> None:
+        asyncio.run(name_chain(options.get("node"), *job.connection()))
+
+    return BatchJob(budget, options, TERMINAL, announce)
+
+
+def _run_script(job: BatchJob, files: Files, input_format: InputFormat) -> None:
+    request = ScriptMap(
+        files.path, files.map_file, files.output or print_record, files.function, input_format
     )
-    called = folder.function(source, function)
-
-    def connect() -> Executor:
-        try:
-            return Executor(budget, runtime=called.runtime, progress=False, **options)
-        except ProgramUnknown as error:
-            if not source.libraries:
-                raise
-            raise ProgramUnknown(f"{script.name} imports {', '.join(source.libraries)}, so {error}") from None
-
-    @contextmanager
-    def opened() -> Iterator[MapRunner]:
-        options["title"] = f"{script.name} {function}"[:100]
-        with managed_executor(connect, options, folder, jobs) as executor:
-            limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
-            with closing(OutputNotes(executor.job, output)) as notes:
-                yield ExecutorRunner(executor, called, files.receipts, limit, notes, folder)
-
-    with protected_results(output, protection_of(options.get("confidential"))):
-        parameters = read_parameters(script, function)
-        audited = run_audited if options.get("audit") else None
-        map_lines(script.name, called, opened(), files.map_file, output, parameters, input_format, audited)
+    map_on_miners(job, request, files=files.names or (), output_dir=files.output_dir, receipts=files.receipts)
 
 
-def _run_program(
-    files: Files,
-    budget: int,
-    options: JobOptions,
-    developer: str | None,
-    as_json: bool,
-    jobs: list[JobHandle],
-) -> None:
-    folder = UnitFolder(files.names or (), files.output_dir, files.output, files.receipts)
-    tasks = plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names))
-    with (
-        managed_executor(
-            lambda: ProgramExecutor(files.path, budget, progress=False, developer=developer, **options),
-            options,
-            folder,
-            jobs,
-        ) as executor,
-        closing(OutputNotes(executor.job, files.output_dir or files.output)) as notes,
-    ):
-        run_inputs(executor, tasks, files.receipts, notes, folder, as_json=as_json)
+def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json: bool) -> None:
+    folder = UnitFolder(files.names or (), files.output_dir, files.output, files.receipts, reporter=TERMINAL)
+    request = ProgramMap(
+        files.path,
+        plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names)),
+        on_result=_print_report if as_json else _print_ending,
+        on_output=None if as_json else print_output,
+        results=files.output_dir or files.output,
+        receipts=files.receipts,
+        developer=developer,
+    )
+    run_inputs(job, request, folder)
 
 
-@contextmanager
-def managed_executor(
-    make: Callable[[], E], options: JobOptions, folder: UnitFolder, jobs: list[JobHandle]
-) -> Iterator[E]:
-    """Create an executor, name its chain, shut it down on exit, and append its job to `jobs`."""
-    try:
-        executor = make()
-    except NoNode:
-        raise
-    except ValueError as error:
-        raise BadArgument(error.for_flag() if isinstance(error, InvalidOption) else str(error)) from None
-    if folder.source is not None:
-        executor._files.fix(folder.source)
-    # A dispute takes minutes or hours, so it follows the output.
-    executor.job.disputes_at_shutdown = False
-    jobs.append(executor.job)
-    try:
-        asyncio.run(name_chain(options.get("node"), *executor.job.connection()))
-        yield executor
-    except BaseException:
-        executor.shutdown(stop_running=True)
-        raise
-    else:
-        executor.shutdown()
+def _print_ending(result: ProgramResult) -> None:
+    future = result.future
+    show_log(future.log.encode())
+    ending = unit_summary(result.status, future.fuel, future.seconds)
+    TERMINAL.note(one_line(f"{result.task.name}: {ending}, {len(future.receipt.miners)} miners"))
+
+
+def _print_report(result: ProgramResult) -> None:
+    task = result.task
+    future = result.future
+    status = result.status
+    receipt = future.receipt
+    report: dict[str, Any] = {
+        "input": task.input,
+        "output_file": None if task.output is None else str(task.output),
+        "status": int(status),
+        "ending": STATUS_NAMES[status],
+        "fuel": future.fuel,
+        "unit": receipt.unit_id.hex(),
+        "output_id": receipt.output_id.hex(),
+        "log": future.log,
+        "cost_wei": str(future.cost),
+        "miners": [checksum_address(miner) for miner in receipt.miners],
+    }
+    if future.files:
+        report["files"] = sorted(future.files)
+    if task.output is None and status is Status.OK:
+        report |= output_fields(result.output)
+    print_record(report)
+
+
+def print_costs(view: JobView, *, as_json: bool) -> None:
+    """Print a job's costs on standard error."""
+    TERMINAL.note(json_text(costs(view)) if as_json else summary(view))
 
 
 def costs(view: JobView) -> dict[str, Any]:

@@ -7,8 +7,11 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from noria.cli.run.display import STDIO, UnitLimits, run_unit, summary, writer
-from noria.cli.run.program import require_ok, unit_report
+from noria.batch.program import unit_report
+from noria.batch.reporting import QUIET
+from noria.batch.unit_io import STDIO
+from noria.batch.units import UnitLimits, require_ok, run_unit
+from noria.cli.run.display import TERMINAL, summary, writer
 from noria.inference.engine.errors import InvalidRequest
 from noria.inference.local_prompt import LocalPrompt, Sampling
 from noria.primitives.errors import BadArgument, bad_argument
@@ -41,7 +44,7 @@ def run_model(
         )
 
     with writer(output) as write:
-        future = run_unit(name, submit, limits.seconds, is_shown=not is_live)
+        future = run_unit(name, submit, limits.seconds, QUIET if is_live else TERMINAL)
         outcome = future.result()
         if outcome.status == Status.OK:
             show(unit.finish(outcome.status, outcome.output, outcome.fuel))

@@ -9,6 +9,7 @@ import signal
 import sys
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import uvloop
 
@@ -147,7 +148,8 @@ async def _close(job: StandingJob, tasks: BackgroundTasks, service: Service, cha
         with opened_journal() as journal:
             for stored in journal.leftovers(chain):
                 if stored.number == job.number:
-                    _note(await close_orphaned(service.node, journal, stored))
+                    connect = partial(requester_access, pays=True)
+                    _note(await close_orphaned(service.node, journal, stored, connect))
 
 
 def _note(text: str) -> None:

@@ -2,72 +2,53 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-import re
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 import typer
 
-from noria._core import INSTRUMENTER_VERSION, InvalidProgram, instrument
-from noria._core import inspect as inspect_module
-from noria.cli.run.program import read_module
-from noria.cli.shared.command import JsonOption
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.errors import EXIT_FAILURE
-from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import NodeOption, amount_option
-from noria.primitives.errors import OperationError
-from noria.work.attachments import attachments
+from noria.cli.shared.node_access import NodeOption, amount_option, requester_access
+from noria.cli.shared.output import Output, interruptible, note, warn
+from noria.cli.shared.render import fields
+from noria.client.programs.inspection import examine, read_module
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.results.decode import printable
-from noria.work.units.ids import program_id
 
 app = typer.Typer(help="Inspect and publish WebAssembly programs.", no_args_is_help=True)
 
-PAGE_BYTES: Final = 65_536
-ADVICE: Final = {
-    "not-webassembly": "compile for wasm32-wasi to get a core module in the binary format",
-    "invalid": "build it again, or copy it again: it may have been cut short",
-    "feature": "build it without this feature: no -pthread, -mtail-call and the like",
-    "limit": "make it smaller: split large functions, shrink tables and memories",
-    "import": "build it for wasm32-wasi: programs may import only WASI preview 1",
-    "reserved-export": "rename the export",
-    "not-a-command": "build a command, with a main function, not a library or reactor: it must export _start",
-    "unsupported": "this engine cannot run it; others may",
-    "compiler": "the module is valid but fails to compile here: report a bug and attach the module",
-}
 
-
-@app.command(
+@command(
+    app,
     "inspect",
-    epilog=examples("noria program inspect program.wasm", "noria program inspect program.wasm --json"),
+    examples=["noria program inspect program.wasm", "noria program inspect program.wasm --json"],
 )
 def inspect(
     path: Annotated[Path, typer.Argument(help="A WebAssembly module.", metavar="FILE")],
     json_output: Annotated[bool, typer.Option("--json", help="Print JSON instead of a table.")] = False,
-) -> None:
+) -> Output:
     """Show a program's details and check that the sandbox accepts it.
 
     Prints the program's id, size, memory, features, imports and exports. If the sandbox refuses the program,
     the command prints the reason, the file offset and a remedy, and exits with code 1.
     """
     found = examine(read_module(path))
-    if json_output:
-        print(json.dumps({"file": str(path), **found}, indent=2))
-    else:
-        _print(path, found)
-    if not found["accepted"]:
-        raise typer.Exit(EXIT_FAILURE)
+    rows = [(f"{name}:", printable(value)) for name, value in _fields(path, found)]
+    failure = None if found["accepted"] else typer.Exit(EXIT_FAILURE)
+    return Output(fields(rows, width=14, gap=1), {"file": str(path), **found}, indent=2, failure=failure)
 
 
-@app.command(
+@command(
+    app,
     "publish",
-    epilog=examples(
+    examples=[
         "noria program publish program.wasm --royalty '5000 wei' --note 'path tracer'",
         "noria program publish program.wasm",
-    ),
+    ],
 )
-def publish(
+async def publish(
     path: Annotated[Path, typer.Argument(help="A WebAssembly module.", metavar="FILE")],
     royalty: Annotated[
         str,
@@ -75,130 +56,82 @@ def publish(
     ] = "0 wei",
     note: Annotated[str, typer.Option(help="Public description, such as a link to the source.")] = "",
     node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Publish a program on chain and set its royalty.
 
     Requesters then pay you the royalty if they name your address with `--developer`. The chain records only
     the program's id, royalty and note; requesters supply the module. Publish again to change the royalty for
     future jobs.
     """
+    from noria.bindings.market.calls import METADATA_BYTES_MAX
     from noria.client.programs.registry import publish_program
+    from noria.client.wallet import open_wallet
 
-    found = examine(read_module(path))
+    with interruptible():
+        found = examine(read_module(path))
     if not found["accepted"]:
         raise OperationError(f"{path} would be refused by every miner: {found['refusal']['message']}")
     wei = amount_option(royalty, "--royalty")
     metadata = note.encode(errors="surrogateescape")
-    answer = asyncio.run(publish_program(node, bytes.fromhex(found["program"]), wei, metadata))
-    if json_output:
-        print(json.dumps(answer))
-    else:
-        print(f"{answer['program']} {answer['action']} in block {answer['block']}")
-        print(printable(f"royalty {answer['royalty']} per fuel, paid to {answer['developer']}"))
+    if len(metadata) > METADATA_BYTES_MAX:
+        raise BadArgument(f"--note has {len(metadata)} bytes: shorten it to {METADATA_BYTES_MAX}")
+    wallet = open_wallet(create=False)
+    async with requester_access(node, pays=True) as access:
+        answer = await publish_program(access, wallet, bytes.fromhex(found["program"]), wei, metadata)
+    text = (
+        f"{answer['program']} {answer['action']} in block {answer['block']}\n"
+        f"royalty {answer['royalty']} per fuel, paid to {answer['developer']}"
+    )
+    return Output(text, answer)
 
 
-@app.command("list", epilog=examples("noria program list", "noria program list --json"))
-def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> None:
+@command(app, "list", examples=["noria program list", "noria program list --json"])
+async def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> Output:
     """List the chain's pinned and published programs."""
     from noria.client.programs.registry import read_programs
 
-    rows = asyncio.run(read_programs(node))
-    if json_output:
-        print(json.dumps({"programs": rows}, indent=2))
-        return
+    async with requester_access(node) as access:
+        rows = await read_programs(access, warn)
+    lines = []
     for row in rows:
         origin = "pinned" if row["pinned"] else f"by {row['developer']}, {row['royalty']} per fuel"
-        print(printable(f"{row['program']}  {origin}" + (f"  {row['note']}" if row["note"] else "")))
-    if not rows:
-        typer.echo("no programs: publish one with `noria program publish FILE`", err=True)
+        lines.append(printable(f"{row['program']}  {origin}" + (f"  {row['note']}" if row["note"] else "")))
+    if not rows and not json_output:
+        note("no programs: publish one with `noria program publish FILE`")
+    return Output("\n".join(lines), {"programs": rows}, indent=2)
 
 
-def examine(module: bytes) -> dict[str, Any]:
-    """Inspect a module and return the findings as JSON values.
-
-    Parameters
-    ----------
-    module
-        The file's contents, which need not be valid WebAssembly.
-
-    Returns
-    -------
-    dict
-        ``accepted``, ``program`` and ``bytes``, plus either the module's properties or ``refusal``.
-    """
-    start: dict[str, Any] = {"accepted": True, "program": program_id(module).hex(), "bytes": len(module)}
-    try:
-        info = inspect_module(module)
-        instrumented = len(instrument(module))
-        blobs = attachments(module)
-    except InvalidProgram as error:
-        kind, message = error.args
-        # The validator gives the place only in its text.
-        offset = re.search(r"offset 0x([0-9a-f]+)", message)
-        function = re.search(r"function (\d+)\)", message)
-        return start | {
-            "accepted": False,
-            "refusal": {
-                "kind": kind,
-                "message": message,
-                "offset": int(offset[1], 16) if offset else None,
-                "function": int(function[1]) if function else None,
-                "advice": ADVICE.get(kind, "see docs/protocol/sandbox.md"),
-            },
-        }
-    runs = ("_start", "function") in info["exports"]
-    memory = info["memory_pages"]
-    return start | {
-        "command": runs,
-        "functions": info["functions"],
-        "instructions": info["instructions"],
-        "instrumented_bytes": instrumented,
-        "instrumenter_version": INSTRUMENTER_VERSION,
-        "memory_bytes": None if memory is None else memory[0] * PAGE_BYTES,
-        "memory_bytes_max": None if memory is None or memory[1] is None else memory[1] * PAGE_BYTES,
-        "tables": [list(table) for table in info["tables"]],
-        "features": [name for name in ("simd", "relaxed_simd", "exceptions") if info[name]],
-        "start_function": info["start"],
-        "initial_beyond_limit": info["initial_beyond_limit"],
-        "imports": [f"{module}.{name}" for module, name in info["imports"]],
-        "exports": [name for name, _ in info["exports"]],
-        "blobs": [{"name": blob.name, "id": blob.id.hex(), "bytes": blob.size} for blob in blobs],
-    }
-
-
-def _print(path: Path, found: dict[str, Any]) -> None:
-
-    def row(name: str, value: object) -> None:
-        print(f"{name + ':':<14} {printable(str(value))}")
-
-    row("program", found["program"])
-    row("file", f"{path}, {found['bytes']:,} bytes")
+def _fields(path: Path, found: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    yield "program", found["program"]
+    yield "file", f"{path}, {found['bytes']:,} bytes"
     if not found["accepted"]:
         refusal = found["refusal"]
-        row("refused", f"{refusal['message']} [{refusal['kind']}]")
-        row("remedy", refusal["advice"])
+        yield "refused", f"{refusal['message']} [{refusal['kind']}]"
+        yield "remedy", refusal["advice"]
         return
-    row("code", f"{found['functions']:,} functions, {found['instructions']:,} instructions")
-    row(
+    yield "code", f"{found['functions']:,} functions, {found['instructions']:,} instructions"
+    yield (
         "instrumented",
         f"{found['instrumented_bytes']:,} bytes, instrumenter version {found['instrumenter_version']}",
     )
-    row("memory", _memory(found["memory_bytes"], found["memory_bytes_max"]))
-    row("features", ", ".join(found["features"]).replace("_", " ") or "baseline only")
-    row(
+    yield "memory", _memory(found["memory_bytes"], found["memory_bytes_max"])
+    yield "features", ", ".join(found["features"]).replace("_", " ") or "baseline only"
+    yield (
         "imports",
         ", ".join(name.removeprefix("wasi_snapshot_preview1.") for name in found["imports"]) or "none",
     )
-    row("exports", ", ".join(found["exports"][:20]) + (" …" if len(found["exports"]) > 20 else "") or "none")
+    yield "exports", ", ".join(found["exports"][:20]) + (" …" if len(found["exports"]) > 20 else "") or "none"
     for blob in found["blobs"]:
-        row("blob", f"{blob['name']}, {blob['bytes']:,} bytes, {blob['id']}")
+        yield "blob", f"{blob['name']}, {blob['bytes']:,} bytes, {blob['id']}"
     if found["initial_beyond_limit"]:
-        row("profile", "accepted, but its initial memory or table is too large: every run ends with status 3")
+        yield (
+            "profile",
+            "accepted, but its initial memory or table is too large: every run ends with status 3",
+        )
     elif not found["command"]:
-        row("profile", "accepted, but not a command (no _start): `noria run` cannot run it")
+        yield "profile", "accepted, but not a command (no _start): `noria run` cannot run it"
     else:
-        row("profile", "accepted: ready for `noria run`")
+        yield "profile", "accepted: ready for `noria run`"
 
 
 def _memory(size: int | None, most: int | None) -> str:

@@ -3,76 +3,43 @@
 from __future__ import annotations
 
 import warnings
-from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
 from noria.batch.folder import UnitFolder, file_errors
-from noria.batch.inputs.reading import (
-    MAP_HELP,
-    DecimalOption,
-    EncodingOption,
-    TextOption,
-    parse_input_format,
-)
+from noria.batch.inputs.reading import InputFormat
+from noria.batch.program import is_program
 from noria.batch.tasks import ProgramTask, plan_tasks
-from noria.cli.run.display import WALL_SECONDS, UnitLimits
-from noria.cli.run.file_options import FilesOption, OutputDirOption
-from noria.cli.run.program import is_program, run_program
+from noria.batch.units import WALL_SECONDS, UnitLimits
+from noria.cli.run.display import TERMINAL, print_record
+from noria.cli.run.file_options import FormatOptions
+from noria.cli.run.files import RunFiles
+from noria.cli.run.program import run_program
+from noria.cli.shared.command import command
 from noria.cli.shared.errors import show_warning
-from noria.cli.shared.help import examples
 from noria.cli.shared.quantities import parse_fuel
 from noria.primitives.errors import BadArgument
 from noria.primitives.types import FUEL_MAX
 
-EXAMPLES: Final = examples(
-    "noria run program.wasm --input data.bin --output result.bin",
-    "noria run script.py",
-    "noria run script.py --function simulate --map inputs.jsonl --output results.jsonl",
-    "noria run script.py --map inputs.jsonl --files data --output-dir results",
-    "noria run script.py --map table.csv --text postcode",
-    'noria run smollm2 --prompt "Why is the sky blue?"',
-)
+app = typer.Typer()
 DEFAULT_FUEL: Final = str(FUEL_MAX)
 
 
-def run(
-    target: Annotated[
-        Path,
-        typer.Argument(
-            help="Python script, WebAssembly program (WASI command) or model name.", metavar="FILE"
-        ),
+@command(
+    app,
+    examples=[
+        "noria run program.wasm --input data.bin --output result.bin",
+        "noria run script.py",
+        "noria run script.py --function simulate --map inputs.jsonl --output results.jsonl",
+        "noria run script.py --map inputs.jsonl --files data --output-dir results",
+        "noria run script.py --map table.csv --text postcode",
+        'noria run smollm2 --prompt "Why is the sky blue?"',
     ],
-    input_file: Annotated[
-        str | None,
-        typer.Option(
-            "--input",
-            "-i",
-            metavar="FILE",
-            help="Input file for a program; - for standard input. The input is empty by default.",
-        ),
-    ] = None,
-    output: Annotated[
-        Path | None,
-        typer.Option(
-            "--output", "-o", metavar="FILE", help="Write output to this file instead of standard output."
-        ),
-    ] = None,
-    map_file: Annotated[
-        str | None,
-        typer.Option(
-            "--map",
-            "-m",
-            metavar="FILE",
-            help=MAP_HELP,
-        ),
-    ] = None,
-    files: FilesOption = None,
-    output_dir: OutputDirOption = None,
-    function: Annotated[
-        str, typer.Option("--function", "-f", metavar="NAME", help="Script function to call.")
-    ] = "main",
+)
+def run(
+    *,
+    files: RunFiles,
     fuel: Annotated[
         str, typer.Option(metavar="N", help="Fuel limit per run or call, such as 2000000 or 2e9.")
     ] = DEFAULT_FUEL,
@@ -95,9 +62,7 @@ def run(
         bool,
         typer.Option("--json", help="Print a full report of the run as one JSON object."),
     ] = False,
-    encoding: EncodingOption = None,
-    text: TextOption = None,
-    decimal: DecimalOption = None,
+    formats: FormatOptions,
     prompt: Annotated[
         str | None, typer.Option(metavar="TEXT", help="Message for a model; - for standard input.")
     ] = None,
@@ -124,51 +89,54 @@ def run(
     interrupted.
     """
     limits = UnitLimits(parse_fuel(fuel), seconds, seed)
-    input_format = parse_input_format(map_file, encoding, text, decimal)
+    input_format = formats.parse(files.map_file)
+    target = files.target
     if prompt is not None:
-        if (input_file, map_file, function) != (None, None, "main"):
-            raise BadArgument("a model reads only --prompt: remove --input, --map and --function")
-        if files or output_dir is not None:
-            raise BadArgument("a model has no files: remove --files and --output-dir")
+        files.check_for_model()
         from noria.cli.model.prompt import run_model
         from noria.inference.local_prompt import Sampling
 
         sampling = Sampling(max_tokens=max_tokens, seed=seed or 0, temperature=temperature)
-        run_model(str(target), prompt, sampling, output, limits, as_json=json_output)
+        run_model(str(target), prompt, sampling, files.output, limits, as_json=json_output)
         return
     if (max_tokens, temperature) != (None, 1):
         raise BadArgument("--max-tokens and --temperature are for models: add --prompt TEXT")
     if not target.exists() and _is_model(str(target)):
         raise BadArgument(f"{target} is a model: add --prompt TEXT")
     warnings.showwarning = show_warning
-    if is_program(target):
-        for given, option in ((map_file is not None, "--map"), (function != "main", "--function")):
-            if given:
-                raise BadArgument(
-                    f"{option} is for Python scripts, but {target} is WebAssembly: remove the option"
-                )
-        with file_errors():
-            folder = UnitFolder(files or (), output_dir, output)
-            inputs = [] if input_file is None else [input_file]
-            task = ProgramTask(input_file, output)
-            if output_dir is not None:
-                (task,) = plan_tasks(inputs, output, output_dir, has_files=bool(files))
-            run_program(target, task, folder, limits, as_json=json_output)
-        return
-    if input_file is not None:
-        raise BadArgument("--input is for WebAssembly programs: pass arguments to a script with --map")
-    if map_file is not None and json_output:
-        raise BadArgument("--map already writes JSON lines: remove --json")
     with file_errors():
-        folder = UnitFolder(files or (), output_dir, output, script=target)
-        if map_file is None:
-            from noria.cli.run.script import run_script
-
-            run_script(target, function, output, folder, limits, as_json=json_output)
+        if is_program(target):
+            _as_program(files, limits, as_json=json_output)
         else:
-            from noria.batch.map import run_map
+            _as_script(files, limits, workers, input_format, as_json=json_output)
 
-            run_map(target, function, map_file, output, folder, limits, workers, input_format)
+
+def _as_program(files: RunFiles, limits: UnitLimits, *, as_json: bool) -> None:
+    files.check_for_program()
+    folder = UnitFolder(files.names or (), files.output_dir, files.output, reporter=TERMINAL)
+    task = ProgramTask(files.input_file, files.output)
+    if files.output_dir is not None:
+        inputs = [] if files.input_file is None else [files.input_file]
+        (task,) = plan_tasks(inputs, files.output, files.output_dir, has_files=bool(files.names))
+    run_program(files.target, task, folder, limits, as_json=as_json)
+
+
+def _as_script(
+    files: RunFiles, limits: UnitLimits, workers: int, input_format: InputFormat, *, as_json: bool
+) -> None:
+    files.check_for_script(as_json=as_json)
+    script = files.target
+    folder = UnitFolder(files.names or (), files.output_dir, files.output, script=script, reporter=TERMINAL)
+    if files.map_file is None:
+        from noria.cli.run.script import run_script
+
+        run_script(script, files.function, files.output, folder, limits, as_json=as_json)
+    else:
+        from noria.batch.map import ScriptMap, run_map
+
+        results = files.output or print_record
+        request = ScriptMap(script, files.map_file, results, files.function, input_format)
+        run_map(request, folder, limits, workers, TERMINAL)
 
 
 def _is_model(name: str) -> bool:

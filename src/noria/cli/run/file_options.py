@@ -1,11 +1,14 @@
-"""The options ``--files`` and ``--output-dir`` of ``noria run`` and ``noria job run``."""
+"""The file options that ``noria run`` and ``noria job run`` share."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final, TypeAlias
 
 import typer
+
+from noria.batch.inputs.reading import InputFormat, parse_input_format
 
 FilesOption = Annotated[
     list[str] | None,
@@ -24,3 +27,39 @@ OutputDirOption = Annotated[
         "there, and its files to INPUT.files.",
     ),
 ]
+
+
+MAP_HELP: Final = (
+    "Call the function once per JSON line, JSON array element, table row or line of a plain list. Arrays "
+    "give positional arguments; objects and rows give keyword arguments; any other value is a single "
+    "argument. Use - for standard input."
+)
+EncodingOption: TypeAlias = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="Encoding of the --map file, such as cp1252.",
+        show_default="its byte-order mark, or UTF-8",
+    ),
+]
+TextOption: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option("--text", metavar="COLUMN", help="Read a column of a --map table as text. May be repeated."),
+]
+DecimalOption: TypeAlias = Annotated[
+    str | None,
+    typer.Option(metavar="MARK", help="Decimal mark of a --map table: '.' or ','.", show_default="detected"),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class FormatOptions:
+    """How to read the ``--map`` file."""
+
+    encoding: EncodingOption = None
+    text: TextOption = None
+    decimal: DecimalOption = None
+
+    def parse(self, map_file: str | None) -> InputFormat:
+        """Return the format, or raise `BadArgument`."""
+        return parse_input_format(map_file, self.encoding, self.text, self.decimal)

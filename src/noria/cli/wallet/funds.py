@@ -36,7 +36,7 @@ async def read_balance(node: str | None, owner: Address) -> tuple[Wei, list[dict
         except ChainAccessError as error:
             note(f"warning: the budgets of jobs are unknown: {error}")
             return wei, None
-        warn_of_unread(found)
+        warn_of_unread(found, warn)
         return wei, [_locked(each, access.facts.parameters) for each in found.jobs if each.locked]
 
 

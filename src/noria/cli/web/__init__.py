@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_access import NodeOption
+from noria.cli.shared.output import warn
 
-EXAMPLES: Final = examples("noria web", "noria web --port 9000 --node http://127.0.0.1:8545")
+app = typer.Typer()
 
 
+@command(app, examples=["noria web", "noria web --port 9000 --node http://127.0.0.1:8545"])
 def web(
     port: Annotated[
         int | None,
@@ -31,6 +33,12 @@ def web(
     """
     import uvloop
 
+    from noria.node.logs import configure_logging
     from noria.operate.web.server import run
 
-    uvloop.run(run(port, node))
+    configure_logging("error")
+    uvloop.run(run(port, node, _announce, warn))
+
+
+def _announce(url: str) -> None:
+    print(f"pages: {url}\nyour jobs: {url}#/mine\npress Ctrl-C to stop", flush=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import statistics
 from dataclasses import dataclass
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.market.values import MinerTerms
-from noria.bindings.market.views import read_miner_terms
+from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.client.job.setup import Connected
 from noria.client.providers.network_access import RequesterAccess
@@ -17,6 +18,8 @@ from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.network.transport import Transport
 from noria.primitives.text import one_line
+from noria.primitives.types import Address
+from noria.work.units.ids import ProgramId
 
 ASKED_MAX: Final = 64
 """Most miners queried for a live quote."""
@@ -40,6 +43,37 @@ class Offer:
     terms: MinerTerms
     quote: Quote | None
     problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class Prices:
+    """The miners' offers, the chain's floor price and a program's royalty. Prices are in wei per fuel."""
+
+    offers: list[Offer]
+    floor: int
+    royalty: int
+
+    @property
+    def median(self) -> int:
+        """The lower median of the miners' prices. It needs at least one offer."""
+        return statistics.median_low(offer.terms.ask_price for offer in self.offers)
+
+    def cost(self, fuel: int, replicas: int) -> int:
+        """Return the wei that this much fuel costs at the median price. Each replica is paid."""
+        return (self.median + self.royalty) * fuel * replicas
+
+
+async def read_prices(
+    access: RequesterAccess,
+    program: ProgramId | None = None,
+    developer: Address | None = None,
+    *,
+    ask: bool = True,
+) -> Prices:
+    """Return the current prices, with the royalty of a `program`, and with live quotes if `ask` is true."""
+    offers, floor = await asyncio.gather(read_offers(access, ask=ask), read_floor_price(access))
+    royalty = 0 if program is None else await Connected(access).royalty(program, developer)
+    return Prices(offers, floor, royalty)
 
 
 async def read_miners(access: ChainAccess) -> list[MinerTerms]:

@@ -2,48 +2,44 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
-import typer
-
-from noria.bindings.market.calls import METADATA_BYTES_MAX, publish_call, set_royalty_call
+from noria.bindings.market.calls import publish_call, set_royalty_call
 from noria.bindings.market.events import PUBLISHED_TOPIC, Published, decode_event
 from noria.bindings.market.views import read_program
 from noria.bindings.sending import send_transaction
-from noria.cli.shared.node_access import requester_access
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.providers.node_errors import CallFailed
-from noria.client.wallet import open_wallet
+from noria.client.wallet import Wallet
 from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import OperationError
 from noria.primitives.types import Hash32
 
 LOG_BLOCKS: Final = 5_000
 """Number of blocks per log query."""
 
 
-async def publish_program(node: str | None, program: bytes, royalty: int, metadata: bytes) -> dict[str, Any]:
+async def publish_program(
+    access: RequesterAccess, wallet: Wallet, program: bytes, royalty: int, metadata: bytes
+) -> dict[str, Any]:
     """Publish a program or change its royalty, and return the outcome as JSON values."""
-    if len(metadata) > METADATA_BYTES_MAX:
-        raise BadArgument(f"--note has {len(metadata)} bytes: shorten it to {METADATA_BYTES_MAX}")
-    wallet = open_wallet(create=False)
-    async with requester_access(node, pays=True) as access:
-        existing = await read_program(access, program)
-        if existing is not None and existing.pinned:
-            raise OperationError(f"0x{program.hex()} is pinned by the chain and cannot be published")
-        if existing is not None and existing.developer != wallet.address:
-            raise OperationError(
-                f"0x{program.hex()} is already published by {checksum_address(existing.developer)}"
-            )
-        if existing is None:
-            call = publish_call(program, royalty, metadata)
-            action = "published"
-        else:
-            call = set_royalty_call(program, royalty)
-            action = "has a new royalty"
-        result = await send_transaction(access, wallet.key, PROGRAM_REGISTRY, call)
+    existing = await read_program(access, program)
+    if existing is not None and existing.pinned:
+        raise OperationError(f"0x{program.hex()} is pinned by the chain and cannot be published")
+    if existing is not None and existing.developer != wallet.address:
+        raise OperationError(
+            f"0x{program.hex()} is already published by {checksum_address(existing.developer)}"
+        )
+    if existing is None:
+        call = publish_call(program, royalty, metadata)
+        action = "published"
+    else:
+        call = set_royalty_call(program, royalty)
+        action = "has a new royalty"
+    result = await send_transaction(access, wallet.key, PROGRAM_REGISTRY, call)
     return {
         "program": "0x" + program.hex(),
         "action": action,
@@ -55,32 +51,31 @@ async def publish_program(node: str | None, program: bytes, royalty: int, metada
     }
 
 
-async def read_programs(node: str | None) -> list[dict[str, Any]]:
+async def read_programs(access: RequesterAccess, warn: Callable[[str], None]) -> list[dict[str, Any]]:
     """Return the pinned and the published programs as JSON values."""
-    async with requester_access(node) as access:
-        notes: dict[Hash32, str] = {program: name for name, program in access.facts.programs.items()}
-        for event in await _published(access):
-            notes.setdefault(event.program_id, event.metadata.decode(errors="replace"))
-        rows = []
-        for program, note in notes.items():
-            known = await read_program(access, program)
-            if known is None and program not in access.facts.programs.values():
-                continue  # A node invented the event.
-            pinned = known is None or known.pinned
-            rows.append(
-                {
-                    "program": "0x" + program.hex(),
-                    "pinned": pinned,
-                    "developer": None if known is None or pinned else checksum_address(known.developer),
-                    "royalty": format_amount(0 if known is None else known.royalty),
-                    "royalty_wei": str(0 if known is None else known.royalty),
-                    "note": note,
-                }
-            )
-        return rows
+    notes: dict[Hash32, str] = {program: name for name, program in access.facts.programs.items()}
+    for event in await _published(access, warn):
+        notes.setdefault(event.program_id, event.metadata.decode(errors="replace"))
+    rows = []
+    for program, note in notes.items():
+        known = await read_program(access, program)
+        if known is None and program not in access.facts.programs.values():
+            continue  # A node invented the event.
+        pinned = known is None or known.pinned
+        rows.append(
+            {
+                "program": "0x" + program.hex(),
+                "pinned": pinned,
+                "developer": None if known is None or pinned else checksum_address(known.developer),
+                "royalty": format_amount(0 if known is None else known.royalty),
+                "royalty_wei": str(0 if known is None else known.royalty),
+                "note": note,
+            }
+        )
+    return rows
 
 
-async def _published(access: RequesterAccess) -> list[Published]:
+async def _published(access: RequesterAccess, warn: Callable[[str], None]) -> list[Published]:
     last = (await access.head()).number
     found = []
     first = oldest = 0
@@ -102,9 +97,8 @@ async def _published(access: RequesterAccess) -> list[Published]:
             if isinstance(event, Published):
                 found.append(event)
     if oldest:
-        typer.echo(
-            f"warning: programs published before block {oldest} are not listed, because {access.url} has "
-            "removed those blocks: name an archive node with --node",
-            err=True,
+        warn(
+            f"programs published before block {oldest} are not listed, because {access.url} has "
+            "removed those blocks: name an archive node with --node"
         )
     return found

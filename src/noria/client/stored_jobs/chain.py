@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
-from itertools import groupby
-from typing import Any, Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -16,24 +15,21 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.events import OPENED_TOPIC, Opened, decode_event, job_topic
 from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_job_on_chain
 from noria.bindings.market.values import JobState
-from noria.cli.shared.node_access import requester_access
-from noria.cli.shared.output import warn
-from noria.client.disputes.reading import read_disputes, unread_disputes
-from noria.client.disputes.report import dispute_values
-from noria.client.disputes.values import Dispute
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
-from noria.client.stored_jobs.store import ELSEWHERE, find_job, node_of, view_of
+from noria.client.stored_jobs.store import ELSEWHERE, NETWORK_IS_GONE, find_job, node_of, view_of
 from noria.client.wallet import wallet_address
 from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.execution.system_contracts import JOB_MARKET
-from noria.market.requester.journal import JobJournal, JournalError, StoredJob
+from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob
 from noria.market.requester.status import JobView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
-from noria.primitives.text import one_line
+
+Connect: TypeAlias = Callable[[str | None], AbstractAsyncContextManager[RequesterAccess]]
+"""Opens a connection to a node, or to the default network for None. Each stored job names its own node."""
 
 CHAIN_SECONDS: Final = 60.0
 """Time limit for completing the journal. A command then continues with what the journal has."""
@@ -46,6 +42,25 @@ async def read_on_chain(access: RequesterAccess, stored: StoredJob) -> JobOnChai
         return None
     found = await read_job_on_chain(access, stored.number)
     return found if found is not None and found.job.requester == stored.requester else None
+
+
+async def look_up_on_chain(
+    node: str | None, stored: StoredJob, connect: Connect
+) -> tuple[JobOnChain | None, str]:
+    """Return the job's on-chain state, or None and the reason why it is unavailable."""
+    if stored.state == DELETED:
+        return None, f"the job {NETWORK_IS_GONE}"
+    try:
+        async with connect(node or node_of(stored)) as access:
+            found = await read_on_chain(access, stored)
+    except (NoNode, ChainAccessError) as error:
+        if node is not None:
+            raise
+        return None, f"on-chain state unavailable: {error}"
+    if found is None:
+        other = f"{stored.node} does not have this job: it follows a different chain"
+        return None, "" if stored.number is None else other
+    return found, ""
 
 
 def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
@@ -89,7 +104,7 @@ def settle(journal: JobJournal, stored: StoredJob, found: JobOnChain | None) -> 
 
 
 async def listed_jobs(
-    journal: JobJournal, node: str | None, limit: int
+    journal: JobJournal, node: str | None, limit: int, warn: Callable[[str], None]
 ) -> tuple[list[StoredJob], bytes | None]:
     """Return the journal's and the chain's newest jobs of the user, and the chain's root if it answers.
 
@@ -99,14 +114,14 @@ async def listed_jobs(
     chain = None
     if (owner := wallet_address()) is None:
         return jobs, chain
-    async with _optional_access(node, "only this machine's journal is shown") as access:
+    async with _optional_access(node, "only this machine's journal is shown", warn) as access:
         if access is not None:
             chain = access.genesis_root
             for place, stored in enumerate(jobs):
                 if not stored.is_alive and not ((view := view_of(stored)) and view.is_settled):
                     jobs[place] = settle(journal, stored, await read_on_chain(access, stored))
             found = await find_jobs(access, owner, ended=limit)
-            warn_of_unread(found)
+            warn_of_unread(found, warn)
             shown = {stored.id for stored in jobs}
             for each in found.jobs:
                 stored = _own_row(journal, access, each) or await _from_chain(access, each)
@@ -116,7 +131,9 @@ async def listed_jobs(
     return [stored for place, stored in enumerate(jobs) if place < limit or stored.state != "closed"], chain
 
 
-async def locate(journal: JobJournal, node: str | None, number: int | None) -> StoredJob:
+async def locate(
+    journal: JobJournal, node: str | None, number: int | None, warn: Callable[[str], None]
+) -> StoredJob:
     """Return the job with a number, or the latest one, from the journal or else from the chain.
 
     Raises
@@ -128,7 +145,7 @@ async def locate(journal: JobJournal, node: str | None, number: int | None) -> S
     # An earlier network may have had a job with the same number.
     is_certain = stored is not None and (number is None or stored.is_alive or not (node or node_of(stored)))
     if not is_certain and (owner := wallet_address()) is not None:
-        async with _optional_access(node, "" if stored else "the chain was not searched") as access:
+        async with _optional_access(node, "" if stored else "the chain was not searched", warn) as access:
             if access is not None:
                 if number is None:
                     found = next(iter((await find_jobs(access, owner, ended=1)).jobs), None)
@@ -137,25 +154,6 @@ async def locate(journal: JobJournal, node: str | None, number: int | None) -> S
                 if found is not None and found.job.requester == owner:
                     return _own_row(journal, access, found) or await _from_chain(access, found)
     return stored or find_job(journal, number)
-
-
-async def read_dispute_values(
-    node: str | None, journal: JobJournal, jobs: list[StoredJob]
-) -> list[dict[str, Any]]:
-    """Return the disputes of some jobs as JSON values. Without a node, they have only the journal's part."""
-    found: list[Dispute] = []
-    accusing = (job for job in jobs if journal.evidence(job.id))
-    for name, group in groupby(accusing, key=lambda job: node or node_of(job)):
-        left = list(group)
-        try:
-            async with requester_access(name) as access:
-                while left:
-                    found += await read_disputes(access, left[0], journal.evidence(left[0].id))
-                    del left[0]
-        except (NoNode, ChainAccessError) as error:
-            for job in left:
-                found += unread_disputes(journal.evidence(job.id), one_line(str(error)))
-    return [dispute_values(each) for each in found]
 
 
 def require_named(stored: StoredJob, number: int | None) -> None:
@@ -167,7 +165,7 @@ def require_named(stored: StoredJob, number: int | None) -> None:
         )
 
 
-def warn_of_unread(found: AccountJobs) -> None:
+def warn_of_unread(found: AccountJobs, warn: Callable[[str], None]) -> None:
     """Say that a search has not reached all jobs of the chain."""
     if found.unread:
         warn(f"{found.unread:,} jobs of the chain are not searched yet: repeat the command to continue")
@@ -218,7 +216,9 @@ async def _from_chain(access: RequesterAccess, found: JobOnChain) -> StoredJob:
 
 
 @asynccontextmanager
-async def _optional_access(node: str | None, consequence: str) -> AsyncIterator[RequesterAccess | None]:
+async def _optional_access(
+    node: str | None, consequence: str, warn: Callable[[str], None]
+) -> AsyncIterator[RequesterAccess | None]:
     """Connect if possible. A failure, also a later one, becomes a warning if it has a `consequence`."""
 
     def report(error: Exception) -> None:

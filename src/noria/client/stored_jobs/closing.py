@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from dataclasses import replace
 from typing import Final
 
 from noria.bindings.sending import TransactionSender
-from noria.cli.shared.node_access import requester_access
 from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs, end_job
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess
-from noria.client.stored_jobs.chain import read_on_chain, settle
-from noria.client.stored_jobs.store import FINAL_STATES, node_of, wallet_of
+from noria.client.stored_jobs.chain import Connect, read_on_chain, settle
+from noria.client.stored_jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_of, wallet_of
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import JobJournal, StoredJob
+from noria.market.requester.journal import DELETED, JobJournal, StoredJob
 from noria.primitives.errors import OperationError
 
 END_SECONDS: Final = 120.0
@@ -26,7 +26,25 @@ REFUND_WAIT_BLOCKS: Final = 64
 """`noria job cancel` waits for the refund only if it is due within this many blocks."""
 
 
-def await_end(journal: JobJournal, stored: StoredJob) -> str:
+async def cancel_job(node: str | None, journal: JobJournal, stored: StoredJob, connect: Connect) -> str:
+    """End a job in any state, and return a sentence about the outcome.
+
+    Raises
+    ------
+    OperationError
+        If the job's process does not close it in time, or the job belongs to another wallet or chain.
+    """
+    if stored.state == DELETED:
+        return f"job {stored.number} {NETWORK_IS_GONE}"
+    if stored.state in FINAL_STATES:
+        return f"job {stored.number} is already {stored.state}"
+    if stored.is_alive:
+        journal.ask_close(stored.id)
+        return await await_end(journal, stored)
+    return await close_orphaned(node, journal, stored, connect)
+
+
+async def await_end(journal: JobJournal, stored: StoredJob) -> str:
     """Wait for the process that runs the job to close it."""
     end = time.monotonic() + END_SECONDS
     while time.monotonic() < end:
@@ -35,17 +53,17 @@ def await_end(journal: JobJournal, stored: StoredJob) -> str:
             return f"job {now.number} is {now.state}" if now.number is not None else "the job has ended"
         if not now.is_alive:
             raise OperationError("the job's process exited before closing the job: run this command again")
-        time.sleep(POLL_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     raise OperationError(
         f"process {stored.pid} did not close the job within {END_SECONDS:g} s: stop that process, then run "
         "this command again"
     )
 
 
-async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJob) -> str:
+async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJob, connect: Connect) -> str:
     """Close an orphaned job, and wait for the refund if it is due soon."""
     try:
-        return await _close(node, journal, stored)
+        return await _close(node, journal, stored, connect)
     except NoNode:
         if node or not node_of(stored):
             raise
@@ -56,9 +74,9 @@ async def close_orphaned(node: str | None, journal: JobJournal, stored: StoredJo
         ) from None
 
 
-async def _close(node: str | None, journal: JobJournal, stored: StoredJob) -> str:
+async def _close(node: str | None, journal: JobJournal, stored: StoredJob, connect: Connect) -> str:
     wallet = wallet_of(stored)
-    async with requester_access(node or node_of(stored), pays=True) as access:
+    async with connect(node or node_of(stored)) as access:
         if access.genesis_root != stored.chain:
             raise OperationError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"

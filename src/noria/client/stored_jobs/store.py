@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-import typer
 from msgspec.structs import replace
 
 from noria.bindings.market.values import JobState
-from noria.cli.shared.output import warn
 from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
 from noria.market.requester.errors import OPENING_MAY_COME
@@ -30,10 +29,6 @@ FINAL_STATES: Final = ("closed", "failed")
 ELSEWHERE: Final = "elsewhere"
 """The state of an open job that the journal lacks: another machine runs it, or its journal was lost."""
 NETWORK_IS_GONE: Final = "ran on a local network that was deleted, so nothing is left to close or recover"
-
-JobArgument = Annotated[
-    int | None, typer.Argument(help="Job number.", metavar="JOB", min=1, show_default="the latest")
-]
 
 
 def opened_journal() -> closing[JobJournal]:
@@ -155,7 +150,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
     return answer
 
 
-def failure_values(journal: JobJournal, job: StoredJob) -> dict[str, Any]:
+def failure_values(journal: JobJournal, job: StoredJob, warn: Callable[[str], None]) -> dict[str, Any]:
     """Return how many finished units raised or ended with a bad status, and the first such failure."""
     try:
         with closing(UnitListing(journal, job.id)) as listing:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
 from starlette.types import Scope
 
 from noria.client.providers.local_network import find_networks
-from noria.node.logs import configure_logging
 from noria.operate.web import forwarding, jobs
 from noria.operate.web.upstream import Upstream, Visitor
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig
@@ -46,7 +45,9 @@ class _Visitors:
 
 
 @asynccontextmanager
-async def serving(port: int | None, node: str | None) -> AsyncIterator[str]:
+async def serving(
+    port: int | None, node: str | None, warn: Callable[[str], None] = lambda _: None
+) -> AsyncIterator[str]:
     """Serve the pages and yield their URL. Without a `port`, use `PORT` or any free one.
 
     Raises
@@ -54,7 +55,7 @@ async def serving(port: int | None, node: str | None) -> AsyncIterator[str]:
     CannotListen
         If the named port is taken.
     """
-    upstream = Upstream(node)
+    upstream = Upstream(node, warn)
     try:
         server = _bound(PORT if port is None else port, upstream)
     except CannotListen:
@@ -77,15 +78,16 @@ def _bound(port: int, upstream: Upstream) -> HttpServer:
     return server
 
 
-async def run(port: int | None, node: str | None) -> None:
-    """Serve until SIGINT or SIGTERM."""
-    configure_logging("error")
+async def run(
+    port: int | None, node: str | None, on_ready: Callable[[str], None], warn: Callable[[str], None]
+) -> None:
+    """Serve until SIGINT or SIGTERM. `on_ready` receives the URL of the pages."""
     if node:
         # A node that is down may return, but a mistyped name should fail now.
         find_networks(node)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    async with serving(port, node) as url:
-        print(f"pages: {url}\nyour jobs: {url}#/mine\npress Ctrl-C to stop", flush=True)
+    async with serving(port, node, warn) as url:
+        on_ready(url)
         await stop.wait()

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
 import msgspec
 
 from noria.bindings.access import ChainAccessError
-from noria.cli.shared.output import warn
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import open_access
 from noria.client.providers.node_errors import NodeUnreachable
@@ -30,7 +29,8 @@ SUBSCRIPTIONS_MAX: Final = 4
 class Upstream:
     """Connects on demand. After a failure it chooses the network anew, which may then be another chain."""
 
-    def __init__(self, node: str | None) -> None:
+    def __init__(self, node: str | None, warn: Callable[[str], None]) -> None:
+        self._warn = warn
         self._node = node
         self._access: RpcAccess | None = None
         self._opening: asyncio.Task[None] | None = None
@@ -69,7 +69,7 @@ class Upstream:
 
     async def _open(self) -> None:
         try:
-            self._access = await open_access(self._node, warn)
+            self._access = await open_access(self._node, self._warn)
         except (NoNode, ChainAccessError) as error:
             self._problem, self._retry_at = str(error), time.monotonic() + RETRY_SECONDS
 

@@ -1,0 +1,80 @@
+"""The job that pays for one run over many inputs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+from noria.batch.folder import UnitFolder
+from noria.batch.reporting import QUIET, Reporter
+from noria.client.job.handle import JobHandle
+from noria.client.job.settings import JobOptions
+from noria.client.network_executor import Executor
+from noria.client.program_executor import ProgramExecutor
+from noria.client.providers.local_network import NoNode
+from noria.market.requester.status import progress_note
+from noria.primitives.errors import BadArgument, InvalidOption
+from noria.primitives.formatting import count_of
+
+if TYPE_CHECKING:
+    from noria.native.client.executor import NativeExecutor
+
+E = TypeVar("E", Executor, ProgramExecutor, "NativeExecutor")
+
+
+@dataclass(slots=True)
+class BatchJob:
+    """The terms of a job. It begins only after the run has checked its files.
+
+    Attributes
+    ----------
+    budget
+        The spending limit in wei.
+    on_connected
+        Receives the job once it knows its chain, before any unit is submitted.
+    handle
+        The job, once it has begun. It gives the costs also after an error. The run does not take a caught
+        miner to court: call `JobHandle.dispute` afterwards.
+    """
+
+    budget: int
+    options: JobOptions
+    reporter: Reporter = QUIET
+    on_connected: Callable[[JobHandle], None] | None = None
+    handle: JobHandle | None = field(default=None, init=False)
+
+    @contextmanager
+    def executor(self, make: Callable[[], E], folder: UnitFolder) -> Iterator[E]:
+        """Create the job's executor, give it the files, and shut it down on exit."""
+        try:
+            executor = make()
+        except NoNode:
+            raise
+        except ValueError as error:
+            raise BadArgument(error.for_flag() if isinstance(error, InvalidOption) else str(error)) from None
+        if folder.source is not None:
+            executor._files.fix(folder.source)
+        # A dispute takes minutes or hours, so it follows the output.
+        executor.job.disputes_at_shutdown = False
+        self.handle = executor.job
+        try:
+            if self.on_connected is not None:
+                self.on_connected(executor.job)
+            yield executor
+        except BaseException:
+            executor.shutdown(stop_running=True)
+            raise
+        else:
+            executor.shutdown()
+
+
+def stage_of(job: JobHandle) -> str:
+    """Return what a job is doing, for the progress bar."""
+    view = job.view()
+    if view.state != "running":
+        return view.state
+    if any(assignment.upload_bytes for assignment in view.places) and (note := progress_note(view)):
+        return note
+    return count_of(sum(assignment.state == "ready" for assignment in view.places), "miner")

@@ -1,0 +1,75 @@
+"""Runs a script's function on miners, once per input."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from noria.batch.folder import UnitFolder
+from noria.batch.job.audit import run_audited
+from noria.batch.job.batch_job import BatchJob
+from noria.batch.job.confidential import protected_results
+from noria.batch.job.map import ExecutorRunner
+from noria.batch.job.outputs import OutputNotes
+from noria.batch.map import MapCounts, MapRunner, ScriptMap, map_lines
+from noria.client.base_executor import FUEL_LIMIT_LONG
+from noria.client.job.programs import ProgramUnknown
+from noria.client.network_executor import Executor
+from noria.market.enclaves.rule import protection_of
+from noria.work.capture.scripts import read_script
+
+
+def map_on_miners(
+    job: BatchJob,
+    request: ScriptMap,
+    *,
+    files: Sequence[str] = (),
+    output_dir: Path | None = None,
+    receipts: Path | None = None,
+) -> MapCounts:
+    """Run a map on miners.
+
+    Parameters
+    ----------
+    files
+        Files and folders that every call can open.
+    output_dir
+        Folder for the files that calls write.
+    receipts
+        An existing folder for receipt files, or None to save none.
+
+    Raises
+    ------
+    OperationError
+        If a line failed or could not run.
+    """
+    script = request.script
+    output = request.output
+    options = job.options.copy()
+    options["title"] = f"{script.name} {request.function}"[:100]
+    rule = options.get("confidential")
+    source = read_script(script)
+    folder = UnitFolder(
+        files, output_dir, output, receipts, script, is_confidential=rule is not None, reporter=job.reporter
+    )
+    called = folder.function(source, request.function)
+
+    def connect() -> Executor:
+        try:
+            return Executor(job.budget, runtime=called.runtime, progress=False, **options)
+        except ProgramUnknown as error:
+            if not source.libraries:
+                raise
+            raise ProgramUnknown(f"{script.name} imports {', '.join(source.libraries)}, so {error}") from None
+
+    @contextmanager
+    def opened() -> Iterator[MapRunner]:
+        with job.executor(connect, folder) as executor:
+            limit = options.get("fuel_limit") or FUEL_LIMIT_LONG
+            with closing(OutputNotes(executor.job, output, job.reporter)) as notes:
+                yield ExecutorRunner(executor, called, receipts, limit, notes, folder)
+
+    with protected_results(output, protection_of(rule)):
+        audited = run_audited if options.get("audit") else None
+        return map_lines(request, called, opened(), job.reporter, audited)

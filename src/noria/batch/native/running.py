@@ -1,0 +1,109 @@
+"""Joins the files, the record and the job of an installed command."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.job.batch_job import BatchJob
+from noria.batch.native.lines import Line
+from noria.batch.native.map import CommandMap
+from noria.batch.native.record import Ending, opened_record
+from noria.market.requester.errors import BudgetSpent
+from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.client.executor import NativeExecutor
+from noria.primitives.errors import OperationError
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """An installed command and its calls. The three limits are those of `NativeExecutor`.
+
+    Attributes
+    ----------
+    template
+        The program and its arguments, in which a line replaces ``{}``.
+    lines
+        The calls, from `plan_lines`.
+    files
+        Files and folders that every call can open.
+    output_dir
+        Folder for the files that calls write. Only a run with such a folder resumes.
+    """
+
+    template: Sequence[str]
+    lines: Sequence[Line]
+    files: Sequence[str] = ()
+    output_dir: Path | None = None
+    cores_per_call: int | None = None
+    memory: str | None = None
+    time_limit: str | None = None
+
+
+def run_lines(
+    job: BatchJob,
+    command: Command,
+    on_ending: Callable[[Line, Ending], None],
+    on_finished: Callable[[CommandMap], None] = lambda _: None,
+) -> None:
+    """Run each line that the output folder lacks. If it lacks none, the job does not begin.
+
+    Parameters
+    ----------
+    on_ending
+        Receives the endings in the order of the lines, also those of earlier runs.
+    on_finished
+        Receives the map after the last ending, also if an error or Ctrl-C has stopped it.
+
+    Raises
+    ------
+    OperationError
+        If a line has failed, the budget is spent, or the folder belongs to another run.
+    """
+    output_dir = command.output_dir
+    is_resumable = output_dir is not None
+    with file_errors(), ExitStack() as stack:
+        folder = UnitFolder(command.files, output_dir, native_bytes=FOLDER_BYTES_MAX, reporter=job.reporter)
+        place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
+        files_id = b"" if folder.source is None else folder.source.folder.id
+        record = stack.enter_context(opened_record(place, command.template, files_id))
+        calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter)
+        try:
+            calls.deliver_ready()
+            if calls.due:
+                with job.executor(partial(_connect, job, command), folder) as executor:
+                    calls.run(executor, is_resumable=is_resumable)
+            calls.check()
+        except KeyboardInterrupt:
+            again = "; run the same command again to resume" if is_resumable else ""
+            job.reporter.note(f"interrupted{again}")
+            raise
+        except BudgetSpent as error:
+            advice = "the same command resumes" if is_resumable else "only runs with --output-dir resume"
+            raise OperationError(f"{error} (set --budget; {advice})") from None
+        finally:
+            calls.finish(is_resumable=is_resumable)
+            on_finished(calls)
+
+
+def _connect(job: BatchJob, command: Command) -> NativeExecutor:
+    options = job.options
+    return NativeExecutor(
+        job.budget,
+        cores_per_call=command.cores_per_call,
+        memory=command.memory,
+        time_limit=command.time_limit,
+        node=options.get("node"),
+        replicas=options.get("replicas"),
+        max_price=options.get("max_price"),
+        miners=options.get("miners"),
+        deadline=options.get("deadline"),
+        progress=False,
+        title=" ".join(command.template)[:100],
+        output=command.output_dir,
+    )

@@ -1,0 +1,105 @@
+"""The text of ``noria job list`` and ``noria job show``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from noria.cli.shared.render import fields
+from noria.client.stored_jobs.store import ELSEWHERE
+from noria.market.requester.journal import DELETED
+from noria.market.requester.status import confidentiality
+from noria.primitives.formatting import short_amount
+from noria.work.results.decode import printable
+
+_REFUNDS: Final = {
+    "closing": "returns by itself, or through `noria job cancel JOB`",
+    "left": "returns by itself, or is recovered by your next job, or by `noria job cancel JOB`",
+    ELSEWHERE: "stays locked: unless another machine runs them, close them with `noria job cancel JOB`",
+}
+_LINE: Final = "{:>6}  {:<10} {:>13} {:>16} {:>16}  {:<17} {}"
+
+
+def job_table(rows: list[dict[str, Any]]) -> str:
+    """Return one line for each job below a heading, or nothing without jobs."""
+    if not rows:
+        return ""
+    heading = _LINE.format("job", "state", "units", "spent", "budget", "opened", "title")
+    return "\n".join([heading, *map(_job_line, rows)])
+
+
+def _job_line(row: dict[str, Any]) -> str:
+    number = "-" if row["job"] is None else row["job"]
+    units = f"{row['done']:,}/{row['units']:,}"
+    if row["lacks_units"]:
+        units = f">={units}" if row["units"] else "-"
+    spent = short_amount(int(row["spent_wei"]))
+    budget = short_amount(int(row["budget_wei"]))
+    opened = row["created"][:16].replace("T", " ")
+    parts = [_LINE.format(number, row["state"], units, spent, budget, opened, row["title"])]
+    parts += confidentiality(row["confidential"])
+    if row["native"]:
+        parts.append(row["native"])
+    if row["done_but_failed"]:
+        parts.append(f"{row['done_but_failed']:,} failed, first {row['first_failure']:.60}")
+    if row["other_chain"] and row["state"] != DELETED:
+        parts.append(f"on another chain ({row['node']})")
+    return printable("; ".join(parts))
+
+
+def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
+    """Say what happens to the money of the listed jobs that no process runs."""
+    states = {row["state"] for row in rows if row["process"] is None and not row["other_chain"]}
+    for state, refund in _REFUNDS.items():
+        if state in states:
+            yield f"the unspent budget of `{state}` jobs {refund}"
+
+
+def describe_job(answer: dict[str, Any]) -> str:
+    """Return a job's JSON values as a list of fields."""
+    return fields(
+        [(f"{name}:", printable(str(value))) for name, value in _job_fields(answer)], width=11, gap=1
+    )
+
+
+def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
+    yield "job", "not opened" if answer["job"] is None else answer["job"]
+    yield "state", answer["state"] + (f", {answer['problem']}" if answer.get("problem") else "")
+    yield "title", answer["title"]
+    for line in confidentiality(answer["confidential"]):
+        yield "enclaves", line
+    if answer["native"]:
+        yield "checks", answer["native"]
+    yield "opened", f"{answer['created']} by {answer['requester']}"
+    yield (
+        "budget",
+        f"{short_amount(int(answer['spent_wei']))} of {short_amount(int(answer['budget_wei']))} spent",
+    )
+    ends = [f"{answer[name]:,} {name}" for name in ("stopped", "failed") if answer[name]]
+    if answer["done_but_failed"]:
+        ends.insert(0, f"{answer['done_but_failed']:,} of them failed")
+    least = "at least " if answer["lacks_units"] else ""
+    if answer["units"] or not least:
+        yield "units", ", ".join([f"{least}{answer['done']:,} of {answer['units']:,} done", *ends])
+        yield "fuel", f"{least}{answer['fuel']:,}"
+    if answer["first_failure"]:
+        yield "failure", answer["first_failure"]
+    chain = answer["chain"]
+    if chain is not None:
+        yield (
+            "on chain",
+            f"{chain['state']}, opened in block {chain['opened_block']} (head {chain['head_block']})",
+        )
+    on_chain = {assignment["k"]: assignment for assignment in chain["places"]} if chain else {}
+    for assignment in answer.get("places", []):
+        line = f"{assignment['units']:,} units, {short_amount(int(assignment['earned_wei']))} earned"
+        if charged := on_chain.pop(assignment["k"], None):
+            line += f", {short_amount(int(charged['committed_wei']))} on chain"
+        line += f"; {assignment['state']}" + (f", {assignment['reason']}" if assignment["reason"] else "")
+        yield f"miner {assignment['k']}", f"{assignment['miner']} {line}"
+    for k, charged in on_chain.items():
+        yield f"miner {k}", f"{charged['miner']} {short_amount(int(charged['committed_wei']))} on chain"
+    if answer["audits"]:
+        yield "checks", "; ".join(answer["audits"])
+    for each in answer["disputes"]:
+        yield "dispute", f"\n{'':12}".join(each["story"] + each["advice"])

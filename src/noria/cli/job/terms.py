@@ -1,0 +1,100 @@
+"""The options of ``noria job run`` that choose its miners and its checks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from noria.batch.job.confidential import rule_option
+from noria.cli.shared.node_access import MaxPriceOption, NodeOption, amount_option
+from noria.cli.shared.quantities import parse_audit
+
+if TYPE_CHECKING:
+    from noria.client.job.settings import JobOptions
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """Who runs a job's units, at what price, and how their results are checked."""
+
+    replicas: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=8,
+            help="Number of miners that run each unit and must agree.",
+            show_default="2; 1 with --audit, --confidential or --native",
+        ),
+    ] = None
+    confidence: Annotated[
+        float | None,
+        typer.Option(
+            min=0,
+            max=1,
+            help="Minimum probability that a result is correct. Sets the number of replicas and the share "
+            "of units re-executed locally.",
+        ),
+    ] = None
+    audit: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SHARE", help="Run each unit once, and a secret share such as 5% again on a second miner."
+        ),
+    ] = None
+    dispute: Annotated[
+        bool | None,
+        typer.Option(
+            help="Take a caught miner to court for a refund. This needs a deposit and publishes one input.",
+            show_default="ask; yes on a local network",
+        ),
+    ] = None
+    max_price: MaxPriceOption = None
+    miners: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=16,
+            help="Number of miners to draw for the job.",
+            show_default="4, or replicas + 1 if greater; up to 16 while units wait",
+        ),
+    ] = None
+    deadline: Annotated[
+        float | None,
+        typer.Option(min=1, help="Seconds until any account may close the job.", show_default="none"),
+    ] = None
+    fuel: Annotated[
+        str | None,
+        typer.Option(
+            metavar="N",
+            help="Fuel limit per unit, such as 2e9.",
+            show_default="what a unit needs, as far as the budget can pay",
+        ),
+    ] = None
+    confidential: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Run a script only in enclaves that this rule (TOML) accepts, hidden from the miners.",
+        ),
+    ] = None
+    node: NodeOption = None
+
+    def options(self, *, fuel_limit: int | None, seed: int | None, private: bool) -> JobOptions:
+        """Return the executor's options, or raise `BadArgument`."""
+        return {
+            "node": self.node,
+            "replicas": self.replicas,
+            "confidence": self.confidence,
+            "audit": None if self.audit is None else parse_audit(self.audit),
+            "dispute": self.dispute,
+            "max_price": None if self.max_price is None else amount_option(self.max_price, "--max-price"),
+            "miners": self.miners,
+            "deadline": self.deadline,
+            "fuel_limit": fuel_limit,
+            "seed": seed,
+            "public": False if private else None,
+            "confidential": rule_option(self.confidential, "--confidential"),
+        }

@@ -1,0 +1,35 @@
+"""A Python program runs a map without the command line."""
+
+import pytest
+
+from noria.batch.folder import UnitFolder
+from noria.batch.map import ScriptMap, run_map
+from noria.batch.script import python_runtime
+from noria.batch.units import UnitLimits
+from tests.cli.command import file_with
+
+pytestmark = pytest.mark.slow
+LIMITS = UnitLimits(fuel=10**11, seconds=120)
+
+
+@pytest.fixture
+def script(tmp_path):
+    return file_with(tmp_path / "double.py", "def main(x):\n    return x * 2\n")
+
+
+def test_a_callback_gets_the_records_and_nothing_is_printed(script, tmp_path, capsys):
+    python_runtime("python")
+    capsys.readouterr()
+    lines = file_with(tmp_path / "inputs.csv", "x\n3\n4\n")
+    records = []
+    counts = run_map(ScriptMap(script, str(lines), records.append), UnitFolder(script=script), LIMITS, 1)
+    assert {record["line"]: record["result"] for record in records} == {2: 6, 3: 8}
+    assert (counts.finished, counts.fuel) == (2, sum(record["fuel"] for record in records))
+    assert capsys.readouterr() == ("", "")
+
+
+def test_a_doubt_about_the_input_is_a_python_warning(script, tmp_path):
+    lines = file_with(tmp_path / "inputs.txt", "name,town\nAda,London\n")
+    request = ScriptMap(script, str(lines), tmp_path / "results.jsonl")
+    with pytest.warns(UserWarning, match="each whole line is one text"):
+        run_map(request, UnitFolder(script=script), LIMITS, 1)
