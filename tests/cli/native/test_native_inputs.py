@@ -6,15 +6,17 @@ from pathlib import Path
 import pytest
 
 from noria.batch.folder import UnitFolder
+from noria.batch.job.batch_job import BatchJob
 from noria.batch.native.lines import Line, plan_lines
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import NAME, Ending, opened_record
+from noria.batch.native.running import Command, run_lines
 from noria.client.files.unit_files import UnitFiles
 from noria.native.calls import PROGRAM, Call
 from noria.native.client.future import NativeFuture
 from noria.native.client.result import NativeResult
 from noria.native.outputs import pack_output
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria_here
@@ -157,3 +159,10 @@ def test_a_miner_may_forget_a_result_only_once_its_line_is_recorded(trouble: str
             Path("out", NAME, "lines", Line().key).mkdir()
         future.receive(result)
     assert bool(released) == (not trouble)
+
+
+def test_a_python_caller_cannot_ask_for_checks_that_a_command_lacks(no_node: str) -> None:
+    job = BatchJob(1, {"node": no_node, "audit": 0.5})
+    with pytest.raises(BadArgument, match="audit does not work with a native command"):
+        run_lines(job, Command(["echo"], [Line()]), print)
+    assert job.handle is None

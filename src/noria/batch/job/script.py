@@ -47,7 +47,7 @@ def map_on_miners(
     script = request.script
     output = request.output
     options = job.options.copy()
-    options["title"] = f"{script.name} {request.function}"[:100]
+    options.setdefault("title", f"{script.name} {request.function}"[:100])
     rule = options.get("confidential")
     source = read_script(script)
     folder = UnitFolder(

@@ -130,7 +130,8 @@ class CommandMap:
         failure: Exception | None = None
         try:
             try:
-                stdout, files = future.result(), tuple(future.files)
+                stdout = future.result()
+                files = tuple(future.files)
             except _PAID as error:
                 stdout = b""
                 files = ()

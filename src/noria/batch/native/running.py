@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Final
 
 from noria.batch.folder import UnitFolder, file_errors
 from noria.batch.job.batch_job import BatchJob
@@ -17,7 +18,18 @@ from noria.batch.native.record import Ending, opened_record
 from noria.market.requester.errors import BudgetSpent
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.executor import NativeExecutor
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
+
+_SANDBOX_OPTIONS: Final = (
+    "confidence",
+    "liars",
+    "sample",
+    "audit",
+    "dispute",
+    "fuel_limit",
+    "confidential",
+    "seed",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +74,14 @@ def run_lines(
 
     Raises
     ------
+    BadArgument
+        If the job has an option that needs the sandbox.
     OperationError
         If a line has failed, the budget is spent, or the folder belongs to another run.
     """
+    for name in _SANDBOX_OPTIONS:
+        if job.options.get(name) is not None:
+            raise BadArgument(f"{name} does not work with a native command: remove the option")
     output_dir = command.output_dir
     is_resumable = output_dir is not None
     with file_errors(), ExitStack() as stack:
@@ -103,7 +120,9 @@ def _connect(job: BatchJob, command: Command) -> NativeExecutor:
         max_price=options.get("max_price"),
         miners=options.get("miners"),
         deadline=options.get("deadline"),
+        patience=options.get("patience"),
+        wallet=options.get("wallet"),
         progress=False,
-        title=" ".join(command.template)[:100],
+        title=options.get("title") or " ".join(command.template)[:100],
         output=command.output_dir,
     )

@@ -57,7 +57,8 @@ KeyArg = Annotated[UnitKey, Codec(str, _key, TEXT)]
 @registry.method("jobs_list", an_object("Page of jobs"))
 async def list_jobs(visitor: Visitor, before: CountArg = _NO_ROW, count: CountArg = 50) -> dict[str, Any]:
     """Return up to 200 of the user's jobs, newest first."""
-    count, before = page_size(count, ROWS_MAX), min(before, _NO_ROW)
+    count = page_size(count, ROWS_MAX)
+    before = min(before, _NO_ROW)
 
     def read(journal: JobJournal) -> list[dict[str, Any]]:
         rows = []
@@ -122,7 +123,8 @@ async def results(
     visitor: Visitor, job: CountArg, after: CountArg = 0, count: CountArg = ROWS_MAX
 ) -> dict[str, Any]:
     """Return up to 200 of a job's units with their inputs, those of each kind of failure first."""
-    count, after = page_size(count, ROWS_MAX), min(after, _NO_ROW)
+    count = page_size(count, ROWS_MAX)
+    after = min(after, _NO_ROW)
     found = await _read_units(job, lambda listing: listing.result_page(after, count + 1)) or []
     checksummed = cache(checksum_address)
     rows = [

@@ -71,7 +71,8 @@ class Upstream:
         try:
             self._access = await open_access(self._node, self._warn)
         except (NoNode, ChainAccessError) as error:
-            self._problem, self._retry_at = str(error), time.monotonic() + RETRY_SECONDS
+            self._problem = str(error)
+            self._retry_at = time.monotonic() + RETRY_SECONDS
 
 
 class Visitor:
