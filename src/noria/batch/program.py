@@ -10,8 +10,8 @@ from noria.batch.folder import UnitFolder
 from noria.batch.unit_io import read_input
 from noria.batch.units import STATUS_NAMES, UnitLimits
 from noria.client.futures import CallFuture
-from noria.client.programs.inspection import read_module
 from noria.client.random_streams import RandomStreams
+from noria.client.wasm.inspection import read_module
 from noria.primitives.errors import BadArgument
 from noria.work.attachments import attachments
 from noria.work.preludes.patch_code import warn_if_unpatched

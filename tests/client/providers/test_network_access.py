@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 from websockets.asyncio.server import serve
 
 from noria.cli.shared.node_access import connected, rpc_url
-from noria.client.programs.registry import _published
 from noria.client.providers import network_access, rpc_access
 from noria.client.providers.local_network import NoNode, find_nodes
 from noria.client.providers.network_access import merge_nodes, watch_finality
 from noria.client.providers.node_url import DEFAULT_URL, socket_url
 from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, save_network
+from noria.client.wasm.registry import _published
 from tests.client.providers.scripted_node import FACTS, HEADER, ROOT, SILENT, Node, Refusal
 
 OTHER_CHAIN = {**FACTS, "genesisRoot": "0x" + "99" * 32}

@@ -13,7 +13,7 @@ from noria.cli.shared.node_access import DeveloperOption, NodeOption, address_op
 from noria.cli.shared.output import Output, note
 from noria.cli.shared.quantities import parse_fuel
 from noria.client.estimates.quotes import Offer, read_prices
-from noria.client.programs.inspection import read_module
+from noria.client.wasm.inspection import read_module
 from noria.market.requester.job_contract import PRICE_FACTOR
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount

@@ -13,7 +13,7 @@ from noria.cli.shared.errors import EXIT_FAILURE
 from noria.cli.shared.node_access import NodeOption, amount_option, requester_access
 from noria.cli.shared.output import Output, interruptible, note, warn
 from noria.cli.shared.render import fields
-from noria.client.programs.inspection import examine, read_module
+from noria.client.wasm.inspection import examine, read_module
 from noria.primitives.errors import BadArgument, OperationError
 from noria.work.results.decode import printable
 
@@ -64,8 +64,8 @@ async def publish(
     future jobs.
     """
     from noria.bindings.market.calls import METADATA_BYTES_MAX
-    from noria.client.programs.registry import publish_program
     from noria.client.wallet import open_wallet
+    from noria.client.wasm.registry import publish_program
 
     with interruptible():
         found = examine(read_module(path))
@@ -88,7 +88,7 @@ async def publish(
 @command(app, "list", examples=["noria program list", "noria program list --json"])
 async def list_programs(node: NodeOption = None, json_output: JsonOption = False) -> Output:
     """List the chain's pinned and published programs."""
-    from noria.client.programs.registry import read_programs
+    from noria.client.wasm.registry import read_programs
 
     async with requester_access(node) as access:
         rows = await read_programs(access, warn)
