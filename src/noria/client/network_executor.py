@@ -362,6 +362,11 @@ class Executor(futures.Executor):
         """Program id of the Python runtime that runs the job's units. The first call may change it."""
         return self._job_thread.program.id
 
+    @property
+    def streams(self) -> RandomStreams:
+        """The calls' random streams, from which a caller of `submit_archive` takes its keys."""
+        return self._streams
+
     def use_folder(self, source: FolderSource) -> None:
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
         self._files.fix(source)

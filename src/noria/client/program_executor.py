@@ -38,6 +38,7 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import Part, make_part
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
+from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder
 from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE, pinned
@@ -136,6 +137,10 @@ class ProgramExecutor:
     def royalty(self) -> int:
         """The royalty in wei per fuel that a new job pays on top of the miners' price; may be 0."""
         return self._job_thread.royalty()
+
+    def use_folder(self, source: FolderSource) -> None:
+        """Give every unit a folder that is already hashed, in place of ``files=``. Call this first."""
+        self._files.fix(source)
 
     def submit_input(self, data: bytes, *, label: str = "") -> NetworkFuture[bytes]:
         """Schedule one unit with `data` as its stdin. `label` names it in `noria web`.

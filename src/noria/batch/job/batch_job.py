@@ -55,7 +55,7 @@ class BatchJob:
         except ValueError as error:
             raise BadArgument(error.for_flag() if isinstance(error, InvalidOption) else str(error)) from None
         if folder.source is not None:
-            executor._files.fix(folder.source)
+            executor.use_folder(folder.source)
         # A dispute takes minutes or hours, so it follows the output.
         executor.job.disputes_at_shutdown = False
         self.handle = executor.job

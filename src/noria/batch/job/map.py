@@ -56,7 +56,7 @@ class ExecutorRunner(MapRunner):
         self._receipts = receipts
         self.fuel = fuel
         self.program = folder.program(executor.program)
-        self.streams = executor._streams
+        self.streams = executor.streams
         self.folder = folder
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
         self.job = executor.job

@@ -59,6 +59,7 @@ from noria.native.client.requirements import Requirements
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
+from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments
 from noria.work.preludes.call_setup import CallSetup, call_setup
 from noria.work.runtimes.memory import total_memory_bytes
@@ -396,6 +397,10 @@ class NativeExecutor(futures.Executor):
         return False
 
     # ------------------------------------------------------------ extensions
+
+    def use_folder(self, source: FolderSource) -> None:
+        """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
+        self._files.fix(source)
 
     def estimate(self, *_: object, **__: object) -> NoReturn:
         """Raise `ValueError`: the price of a native call depends on the speed of the miner that runs it."""
