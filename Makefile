@@ -149,7 +149,7 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hard
 	$(call say,python-science: a second build)
 	@$(BIN)/noria runtime verify python-science --rebuild
 	$(call say,python-science in an enclave)
-	@$(BIN)/python -m pytest -q -m conformance tests/client/test_confidential_files.py
+	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 

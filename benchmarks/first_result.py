@@ -94,7 +94,7 @@ def measure_imports(rounds: int) -> Table:
     programs = {
         "`from noria import Executor`": "from noria import Executor",
         "the same, and what the first `Executor(...)` imports": (
-            "from noria import Executor; import noria.client.job.thread, noria.client.base_executor, "
+            "from noria import Executor; import noria.client.job.thread, noria.client.job.verified, "
             "noria.client.job.inputs, rich.console, cryptography.hazmat.primitives.ciphers"
         ),
     }

@@ -15,7 +15,6 @@ from noria.childchain.client.errors import OperatorFailed as OperatorFailed
 from noria.childchain.client.errors import StillWaiting as StillWaiting
 from noria.childchain.client.errors import UnknownChild as UnknownChild
 from noria.childchain.client.errors import UnsafeRecipient as UnsafeRecipient
-from noria.client.base_executor import UnitsWithoutWeight as UnitsWithoutWeight
 from noria.client.errors import MemoryLimitReached as MemoryLimitReached
 from noria.client.errors import OutOfFuel as OutOfFuel
 from noria.client.errors import OutputLimitReached as OutputLimitReached
@@ -26,6 +25,7 @@ from noria.client.files.errors import FileChanged as FileChanged
 from noria.client.files.errors import FileNotSent as FileNotSent
 from noria.client.files.errors import FileNotWritten as FileNotWritten
 from noria.client.futures import CallFuture as CallFuture
+from noria.client.integrations.task_batches import BlockEnded as BlockEnded
 from noria.client.job.programs import ProgramTooLarge as ProgramTooLarge
 from noria.client.job.programs import ProgramUnknown as ProgramUnknown
 from noria.client.job.warnings import BudgetExceedsCover as BudgetExceedsCover
@@ -37,6 +37,7 @@ from noria.client.job.warnings import NetworkTrouble as NetworkTrouble
 from noria.client.job.warnings import NotCovered as NotCovered
 from noria.client.job.warnings import ResultsCorrected as ResultsCorrected
 from noria.client.job.warnings import SimulatedEnclaves as SimulatedEnclaves
+from noria.client.job.warnings import UnitsWithoutWeight as UnitsWithoutWeight
 from noria.client.local_executor import LocalExecutor as LocalExecutor
 from noria.client.network_executor import Executor as Executor
 from noria.client.network_futures import NetworkFuture as NetworkFuture
@@ -48,7 +49,6 @@ from noria.client.random_streams import UnrepeatableRandomNumbers as Unrepeatabl
 from noria.client.receipt_files import verify_receipt_file as verify_receipt_file
 from noria.client.remote import CannotLoad as CannotLoad
 from noria.client.remote import Remote as Remote
-from noria.client.task_batches import BlockEnded as BlockEnded
 from noria.client.wallet import Wallet as Wallet
 from noria.client.wallet import WalletError as WalletError
 from noria.client.wallet import open_wallet as open_wallet

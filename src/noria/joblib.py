@@ -23,11 +23,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
 from typing import Any, Final, cast
 
+from noria.client.integrations.sklearn_tasks import Task, portable, stays_here
+from noria.client.integrations.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.client.local_executor import LocalExecutor
 from noria.client.maps.chunks import Chunk, ChunkFuture, ChunkSizer
 from noria.client.network_executor import Executor
-from noria.client.sklearn_tasks import Task, portable, stays_here
-from noria.client.task_batches import BatchRunner, BlockEnded, batch_sizer
 from noria.market.requester.errors import BudgetSpent
 from noria.native.bootstrap import chunks
 from noria.native.client.executor import NativeExecutor

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from noria import ProgramExecutor
-from noria.client.base_executor import BaseExecutor, UnitsWithoutWeight
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
 from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
-from noria.client.job.warnings import CallRetried, NotCovered
+from noria.client.job.verified import BaseExecutor
+from noria.client.job.warnings import CallRetried, NotCovered, UnitsWithoutWeight
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers
 from noria.client.receipt_files import verify_receipt_file

@@ -13,10 +13,10 @@ from rich.console import Console
 
 from noria import LocalExecutor
 from noria.client import progress
+from noria.client.dispatch.submissions import Submissions
 from noria.client.files import hashing
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
-from noria.client.submissions import Submissions
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.workers import Loading

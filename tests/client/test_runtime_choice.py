@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from noria import LocalExecutor
-from noria.client.base_executor import UnitsWithoutWeight
 from noria.client.calls import CALL_EACH, PreparedFunction
 from noria.client.job import thread
 from noria.client.job.programs import ProgramUnknown
+from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.requester.errors import NoMachine

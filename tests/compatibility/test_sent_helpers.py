@@ -6,8 +6,8 @@ import pytest
 
 from noria.client import remote, runtime_choice
 from noria.client.calls import CALL_EACH
+from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
-from noria.client.task_batches import RUN_TASK
 from noria.work.capture import class_recipes, graph, libraries, pickled, recipes
 from noria.work.functions import capture
 from noria.work.preludes import file_setup, objects, patch_code, streams

@@ -22,8 +22,8 @@ from noria.batch.results import FileResults, OnRecord, StreamResults, held_resul
 from noria.batch.script import CallResult, line_archive, python_runtime, result_record, unit_of
 from noria.batch.unit_io import STDIO
 from noria.batch.units import UnitLimits, show_pool
+from noria.client.dispatch.labels import call_label
 from noria.client.futures import CallFuture
-from noria.client.labels import call_label
 from noria.client.random_streams import RandomStreams, Repeats
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line

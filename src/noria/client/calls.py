@@ -9,9 +9,9 @@ from functools import cached_property
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
-from noria.client.dask_graphs import refuse_disk_shuffle
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
+from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.isolation import CALL_ISOLATED, share_objects
 from noria.client.maps.item_state import ItemState

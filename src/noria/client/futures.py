@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import InvalidStateError
 from typing import Final, TypeVar
 
+from noria.client.dispatch.interrupts import awaited_result
 from noria.client.files.unit_files import UnitFiles, in_users_terms
-from noria.client.interrupts import awaited_result
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.preludes.file_setup import with_file_setup

@@ -23,6 +23,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar, Unpack
 
 from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.dispatch.submissions import Submissions
 from noria.client.estimates.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -36,7 +37,6 @@ from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
-from noria.client.submissions import Submissions
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
 from noria.work.functions import STANDARD, Arguments, Call

@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
 from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import UnitsWithoutWeight
-from noria.client.labels import call_label, chunk_label
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import each_result
 from noria.client.maps.isolation import CALL_ISOLATED
@@ -190,9 +190,9 @@ class Executor(futures.Executor):
         env: Mapping[str, str] | None = None,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
-        from noria.client.base_executor import BaseExecutor
         from noria.client.job.inputs import JobInputs
         from noria.client.job.settings import JobOptions, settings_of
+        from noria.client.job.verified import BaseExecutor
 
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
@@ -313,9 +313,9 @@ class Executor(futures.Executor):
         ValueError
             If a size is below 1.
         """
-        from noria.client.base_executor import WINDOW
+        from noria.client.dispatch.network_backend import MapChunks
         from noria.client.job.corrections import Origin
-        from noria.client.maps.map_chunks import MapChunks
+        from noria.client.job.verified import WINDOW
 
         self._base.check_open()
         given = 1 if chunksize is None else chunksize
@@ -463,7 +463,7 @@ class Executor(futures.Executor):
         Exception
             Any exception from ``fn``, unless `compare` is set.
         """
-        from noria.client.base_executor import FUEL_LIMIT_LONG
+        from noria.client.job.verified import FUEL_LIMIT_LONG
         from noria.client.local_executor import LocalExecutor
 
         limit = self._fuel_limit or FUEL_LIMIT_LONG

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, Future, InvalidStateError
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from noria.client.dispatch.interrupts import awaited_result
 from noria.client.files.unit_files import UnitFiles, in_users_terms
-from noria.client.interrupts import awaited_result
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable

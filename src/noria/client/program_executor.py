@@ -20,7 +20,7 @@ from functools import partial
 from types import TracebackType
 from typing import Literal, Self, Unpack
 
-from noria.client.base_executor import FUEL_LIMIT_LONG, WINDOW, BaseExecutor, UnitsWithoutWeight
+from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.errors import failure
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.estimates.network import NetworkEstimate
@@ -28,7 +28,8 @@ from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.job.corrections import Origin
 from noria.client.job.programs import Program, given_program
 from noria.client.job.settings import JobOptions, amount_of, settings_of
-from noria.client.labels import call_label, chunk_label
+from noria.client.job.verified import FUEL_LIMIT_LONG, WINDOW, BaseExecutor
+from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.mapping import check_arguments
 from noria.client.network_futures import NetworkFuture
 from noria.client.progress import console_for

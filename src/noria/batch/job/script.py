@@ -13,8 +13,8 @@ from noria.batch.job.confidential import protected_results
 from noria.batch.job.map import ExecutorRunner
 from noria.batch.job.outputs import OutputNotes
 from noria.batch.map import MapCounts, MapRunner, ScriptMap, map_lines
-from noria.client.base_executor import FUEL_LIMIT_LONG
 from noria.client.job.programs import ProgramUnknown
+from noria.client.job.verified import FUEL_LIMIT_LONG
 from noria.client.network_executor import Executor
 from noria.market.enclaves.rule import protection_of
 from noria.work.capture.scripts import read_script

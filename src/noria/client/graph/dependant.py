@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import Future, InvalidStateError
 from typing import Any, TypeVar
 
-from noria.client.interrupts import awaited_result
+from noria.client.dispatch.interrupts import awaited_result
 
 T = TypeVar("T")
 

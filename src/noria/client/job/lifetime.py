@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from noria.client.dispatch.submissions import Submissions
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState
-from noria.client.submissions import Submissions
 from noria.market.requester.status import JobView, closing_lines, progress_note
 
 if TYPE_CHECKING:

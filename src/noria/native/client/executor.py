@@ -22,18 +22,18 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, cast
 
 import msgspec
 
-from noria.client.base_executor import WINDOW
-from noria.client.dask_graphs import refuse_disk_shuffle, shuffle_in_tasks
+from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
+from noria.client.integrations.dask_graphs import refuse_disk_shuffle, shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
-from noria.client.labels import call_label, chunk_label
+from noria.client.job.verified import WINDOW
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, ChunkSizer, each_result
 from noria.client.maps.mapping import Group, check_arguments

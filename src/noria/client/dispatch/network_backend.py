@@ -7,13 +7,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from noria.client.base_executor import BaseExecutor
 from noria.client.calls import PreparedFunction
+from noria.client.dispatch.labels import chunk_label
 from noria.client.files.map_files import MapFiles
 from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
+from noria.client.job.verified import BaseExecutor
 from noria.client.job.warnings import CallRetried, warn_of_job
-from noria.client.labels import chunk_label
 from noria.client.maps.chunks import FUEL_PER_SECOND, Arguments, ChunkFuture, ChunkSizer
 from noria.client.maps.mapping import Group
 from noria.client.network_futures import AnyNetworkFuture

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from noria import LocalExecutor, NoEnclave, Remote
 from noria.bindings.market.views import read_job
-from noria.client import base_executor
 from noria.client.errors import OutOfFuel, OutputLimitReached
+from noria.client.job import verified
 from noria.client.job.warnings import SimulatedEnclaves
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt
 from noria.market.messages import KEY_MISSING, Attest, Collect, Hello, Order, Ordered, Put, Refused
@@ -52,7 +52,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::noria.client.job.warnings.JobWaits"),
     pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble"),
 ]
-EXAMPLE = Path(__file__).parents[2] / "examples" / "confidential"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "confidential"
 NOTICE = "simulated: nothing is secret here"
 SECRET = "patient-Rumpelstiltskin"
 
@@ -197,13 +197,13 @@ def test_a_seed_gives_the_numbers_of_a_local_run(world):
 
 
 def test_secret_numbers_do_not_depend_on_the_fuel_limit(world, monkeypatch):
-    opened, plain = [], base_executor.seal_input
+    opened, plain = [], verified.seal_input
 
     def seal(key, parts):
         opened.append(b"".join(part.data for part in parts))
         return plain(key, parts)
 
-    monkeypatch.setattr(base_executor, "seal_input", seal)
+    monkeypatch.setattr(verified, "seal_input", seal)
     with confidential(BONDED, fuel_limit=None) as executor:
         future = finished(executor, draw, UNIT_FUEL_MAX)
     assert ordered(world)[-1].fuel_limit > UNIT_FUEL_MAX

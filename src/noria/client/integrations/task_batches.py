@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from noria.client.calls import PreparedFunction
 from noria.client.files.errors import NeedsOwnUnit
+from noria.client.integrations.sklearn_tasks import Task, portable
 from noria.client.local_executor import LocalExecutor
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture, ChunkSizer
 from noria.client.network_executor import Executor
 from noria.client.network_futures import AnyNetworkFuture
-from noria.client.sklearn_tasks import Task, portable
 from noria.execution.spec.parameters import DEVNET
 from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge

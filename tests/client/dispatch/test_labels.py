@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from noria.client.labels import call_label, chunk_label
+from noria.client.dispatch.labels import call_label, chunk_label
 
 
 def test_large_deep_and_foreign_values_are_shortened():

@@ -1,0 +1,1 @@
+"""What joblib, scikit-learn and Dask need of an executor."""
