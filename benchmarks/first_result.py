@@ -94,8 +94,8 @@ def measure_imports(rounds: int) -> Table:
     programs = {
         "`from noria import Executor`": "from noria import Executor",
         "the same, and what the first `Executor(...)` imports": (
-            "from noria import Executor; import noria.client.job.thread, noria.client.job.verified, "
-            "noria.client.job.inputs, rich.console, cryptography.hazmat.primitives.ciphers"
+            "from noria import Executor; import noria.client.job.thread, noria.client.dispatch.dispatcher, "
+            "noria.client.dispatch.network_backend, rich.console, cryptography.hazmat.primitives.ciphers"
         ),
     }
     if has_dask := find_spec("distributed") is not None:

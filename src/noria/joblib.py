@@ -63,7 +63,7 @@ class _NativeRunner(BatchRunner):
 
     def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
         super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)
-        self._seeded = executor._seeded
+        self._seeded = executor._backend.native.seeded
 
     def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
         seeded = [(self._seeded(fn), positional, named) for fn, positional, named in map(portable, tasks)]

@@ -30,7 +30,7 @@ def test_importing_the_executor_loads_no_network_code_and_registers_the_exit_hoo
 def test_a_job_with_a_new_wallet_needs_no_slow_library(tmp_path: Path) -> None:
     code = f"""
 import pathlib
-import noria.client.job.thread, noria.client.dispatch.network_backend
+import noria.client.job.thread, noria.client.dispatch.dispatcher, noria.client.dispatch.network_backend
 from noria import Executor
 from noria.client.progress import console_for
 from noria.client.wallet import open_wallet

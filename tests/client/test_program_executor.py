@@ -12,8 +12,8 @@ import pytest
 
 from noria import ProgramExecutor
 from noria.client.errors import OutOfFuel, OutputLimitReached, ProgramFailed, StackLimitReached
+from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.programs import ProgramTooLarge, ProgramUnknown, given_program
-from noria.client.job.verified import BaseExecutor
 from noria.client.job.warnings import CallRetried, NotCovered, UnitsWithoutWeight
 from noria.client.network_futures import NetworkFuture
 from noria.client.random_streams import UnrepeatableRandomNumbers
@@ -134,7 +134,7 @@ def test_a_call_that_is_stopped_between_two_attempts_is_not_made_again(
 ) -> None:
     calls: list[NetworkFuture[bytes]] = []
     stopped: list[bool] = []
-    monkeypatch.setattr(BaseExecutor, "_warn_of_retry", lambda *_, **__: stopped.append(calls[0].stop()))
+    monkeypatch.setattr(LimitWarnings, "retry", lambda *_, **__: stopped.append(calls[0].stop()))
     with opened(ENDLESS), ProgramExecutor(ENDLESS, wallet=Wallet(key_of(4_711)), progress=False) as program:
         calls.append(program.submit_input(b""))
         with pytest.raises(CancelledError):

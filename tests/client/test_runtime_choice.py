@@ -158,7 +158,7 @@ def test_chunks_stay_small_enough_for_weight(plain):
     function = PreparedFunction(len, RuntimeChoice(SCIENCE, ()))
 
     def chunk(calls, size):
-        return made._inputs.chunk(function, [(np.full(size, n, "u1"),) for n in range(calls)], 1)
+        return made._backend.inputs.chunk(function, [(np.full(size, n, "u1"),) for n in range(calls)], 1)
 
     with executor() as made:
         for calls, size in ((100, 1000), (3, 1 << 19), (2, 3 << 20)):

@@ -17,32 +17,28 @@ import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
-from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar, Unpack
 
-from noria.client.calls import CALL_EACH, PreparedFunction
-from noria.client.dispatch.submissions import Submissions
+from noria.client.calls import PreparedFunction
+from noria.client.dispatch.dispatcher import Dispatcher
+from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.local_backend import LocalBackend
+from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.estimates.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.maps.call_counter import CallCounter
-from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.mapping import Group, check_arguments
 from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
-from noria.client.returned_objects import ReturnedObjects
-from noria.client.runtime_choice import RuntimeChoice
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
-from noria.work.functions import STANDARD, Arguments, Call
-from noria.work.preludes.call_setup import CallSetup, call_setup
-from noria.work.runtimes import Runtime, ensure_installed
-from noria.work.workers import PoolStats, ProgramSource, WorkerPool
+from noria.work.preludes.call_setup import call_setup
+from noria.work.runtimes import Runtime
+from noria.work.workers import PoolStats, WorkerPool
 
 if TYPE_CHECKING:
     from noria.inference.local_prompt import Prompt, Sampling
@@ -52,8 +48,6 @@ T = TypeVar("T")
 
 FUEL_LIMIT: Final = FUEL_MAX
 """Enough for a Python loop that takes eight minutes outside the sandbox."""
-WINDOW_PER_WORKER: Final = 4
-"""Maximum number of a map's queued or running calls per worker."""
 
 
 class LocalExecutor(Executor):
@@ -126,27 +120,33 @@ class LocalExecutor(Executor):
             raise ValueError("max_workers must be greater than 0")
         if not 0 < fuel_limit <= FUEL_MAX:
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
-        self._streams = RandomStreams(seed)
-        self._files = ExecutorFiles(files, output)
-        setup = call_setup(env, initializer, initargs)
-        has_folder = (files, output) != (None, None)
-        self._choice = RuntimeChoice(runtime, packages, has_folder, setup, is_seeded=seed is not None)
-        self._files.lookups.packages = self._choice.packages
-        self._objects = ReturnedObjects(self._choice.packages, trusts=trust_results)
-        self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
-        self._program("", STANDARD.runtime)
-        self._fuel_limit = fuel_limit
-        self._pool = WorkerPool(
-            workers, cache=cache or compiled_folder(), engine=engine, wall_seconds=wall_seconds
+        sandbox = SandboxCalls.from_options(
+            call_setup(env, initializer, initargs),
+            runtime=runtime,
+            packages=packages,
+            seed=seed,
+            files=files,
+            output=output,
+            trust_results=trust_results,
         )
+        self._backend = LocalBackend(
+            sandbox,
+            workers,
+            fuel_limit=fuel_limit,
+            runtime=runtime,
+            cache=cache or compiled_folder(),
+            engine=engine,
+            wall_seconds=wall_seconds,
+        )
+        self._dispatcher: Dispatcher[CallFuture[Any]] = Dispatcher(self._backend)
+        self._calls = self._backend.calls
+        self._pool = self._backend.pool
         # Dask and other libraries read this attribute of the standard executors.
         self._max_workers = workers
-        self._calls = Submissions(self._pool.close, self._files, self._pool.is_own_thread)
-        self._counter = self._calls.counter
         if (console := console_for(progress)) is not None:
-            bar = ProgressBar(_progress_reader(self._counter, self._pool), console)
+            bar = ProgressBar(_progress_reader(self._calls.counter, self._pool), console)
             self._calls.show(bar)
-            weakref.finalize(self, bar.stop)
+            weakref.finalize(self._backend, bar.stop)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[T]:
         """Schedule ``fn(*args, **kwargs)``.
@@ -170,19 +170,7 @@ class LocalExecutor(Executor):
         RuntimeError
             After `shutdown`.
         """
-        self._calls.check_open()
-        return self._submit(fn, *self._files.submitted(fn, args, kwargs))
-
-    def _submit(
-        self, fn: Callable[..., T], arguments: Arguments, files: UnitFiles, setup: CallSetup | None = None
-    ) -> CallFuture[T]:
-        def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[T]:
-            files.catch_up(has_folder=self._files.has_folder(function.kind))
-            return self._start(function, partial(function.call, *arguments), files)
-
-        choice = self._choice if setup is None else self._choice.with_setup(setup)
-        prepare = partial(PreparedFunction, choice=choice, streams=self._streams)
-        return self._calls.graph.submit(CallFuture, prepare, fn, arguments, start)
+        return self._dispatcher.submit(fn, args, kwargs)
 
     def submit_prompt(self, model: str, prompt: Prompt, **sampling: Unpack[Sampling]) -> CallFuture[str]:
         """Schedule a language model's answer. Any miner gives the same text for the same options.
@@ -207,19 +195,16 @@ class LocalExecutor(Executor):
 
         self._calls.check_open()
         local = LocalPrompt(model, prompt, **sampling)
-        index = self._counter.next_index()
-        future = CallFuture(local.installed.source, local.unit.input, self._fuel_limit, local.conclude, index)
-        self._pool.put(future)
-        self._counter.expect(1)
-        self._calls.track(future, 1)
-        return future
+        return self._calls.start(
+            self._backend.start_unit, local.installed.source, local.unit.input, local.conclude
+        )
 
     def map(
         self,
         fn: Callable[..., T],
         *iterables: Iterable[Any],
         timeout: float | None = None,
-        chunksize: int = 1,
+        chunksize: int | None = 1,
         buffersize: int | None = None,
     ) -> Iterator[T]:
         """Apply ``fn`` to the items and yield the results in order, like the builtin ``map``.
@@ -237,7 +222,7 @@ class LocalExecutor(Executor):
             Seconds from now after which a missing result raises `TimeoutError`.
         chunksize
             Calls per unit. Use more for calls shorter than a few tens of milliseconds. An exception then
-            replaces its whole chunk, and each receipt covers a chunk.
+            replaces its whole chunk, and each receipt covers a chunk. None means 1.
         buffersize
             Maximum number of units with unread results. Items are then consumed as results are read.
 
@@ -250,25 +235,10 @@ class LocalExecutor(Executor):
         ValueError
             If a size is below 1.
         """
-        self._calls.check_open()
-        check_arguments(timeout=timeout, chunksize=chunksize, buffersize=buffersize)
-        function = PreparedFunction(fn, self._choice, None if chunksize == 1 else CALL_EACH, self._streams)
-        self._program(function.name, function.runtime)
-        items = zip(*iterables, strict=False)
-        is_lazy = buffersize is not None
-        everything = [] if is_lazy else list(items)
-        function.begin_map(everything)
-        files = MapFiles(self._files, fn, kind_of(fn), items if is_lazy else everything)
-        self._counter.expect(len(everything))
-
-        def start(group: Group) -> CallFuture[Any]:
-            first, calls = group
-            encode = partial(function.chunk, calls, first, chunksize)
-            return self._start(function, encode, files.unit(first, calls), is_mapped=True)
-
-        groups = files.groups(lambda: chunksize)
-        window = buffersize or WINDOW_PER_WORKER * self._max_workers
-        return self._calls.fixed_map(start, groups, chunksize, window, timeout, is_lazy=is_lazy)
+        chunksize = 1 if chunksize is None else chunksize
+        return self._dispatcher.map(
+            fn, iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize
+        )
 
     def estimate(self, fn: Callable[..., Any], sample: Iterable[Any], *, compare: bool = False) -> Estimate:
         """Run ``fn`` on a sample and return the fuel and time per call. Nothing is written to ``output``.
@@ -292,35 +262,32 @@ class LocalExecutor(Executor):
         Exception
             Any exception from ``fn``, unless `compare` is set.
         """
-        return self._estimate(fn, sample, self._files, compare=compare)
+        return self._estimate(fn, sample, self._calls.files, compare=compare)
 
     def _estimate(
         self, fn: Callable[..., Any], sample: Iterable[Any], files: ExecutorFiles, *, compare: bool
     ) -> Estimate:
         self._calls.check_open()
-        function = PreparedFunction(fn, self._choice, streams=RandomStreams(0))
+        choice = self._backend.sandbox.choice
+        function = PreparedFunction(fn, choice, streams=RandomStreams(0))
         units: list[UnitFiles] = []
         futures: list[CallFuture[Any]] = []
         arguments: list[Any] = []
         comparison: Comparison | None = None
         sizes: list[int] = []
-
-        def encode(argument: Any) -> Call:
-            call = function.call((argument,))
-            sizes.append(sum(map(len, call.pieces)))
-            return call
-
         try:
             for argument in sample:
                 ((sent,), _), unit = files.submitted(fn, (argument,), {})
                 unit.deliver = None
                 unit.is_kept = False
                 units.append(unit)
-                futures.append(self._start(function, partial(encode, sent), unit))
+                call = function.call((sent,))
+                sizes.append(sum(map(len, call.pieces)))
+                futures.append(self._calls.start(self._backend.start_call, function, call, unit))
                 arguments += [argument] if compare else []
             if compare:
                 calls = [sample_call(*each) for each in zip(arguments, futures, strict=True)]
-                comparison = compare_calls(fn, calls, self._choice.options.setup)
+                comparison = compare_calls(fn, calls, choice.options.setup)
             for future in futures if not compare else ():
                 future.result()
         finally:
@@ -366,46 +333,8 @@ class LocalExecutor(Executor):
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
-        is_interrupted = exc_type is not None and not issubclass(exc_type, Exception)
-        self.shutdown(stop_running=is_interrupted)
+        self.shutdown(stop_running=is_interrupt(exc_type))
         return False
-
-    def _program(self, function: str, needed: str) -> ProgramSource:
-        name = self._choice.select(f"the call of {function}", needed)
-        if (runtime := self._runtimes.get(name)) is None:
-            runtime = self._runtimes[name] = ensure_installed(name)
-        return ProgramSource(runtime.program_id, runtime.path)
-
-    def _start(
-        self,
-        function: PreparedFunction,
-        encode: Callable[[], Call],
-        files: UnitFiles,
-        *,
-        is_mapped: bool = False,
-    ) -> CallFuture[Any]:
-        """Queue one unit. A map counts its calls and limits its queued units itself."""
-        calls = 0 if is_mapped else 1
-        self._counter.expect(calls)
-        try:
-            call, conclude = self._objects.prepare(
-                function.name, encode(), has_folder=files.source is not None, kind=function.kind
-            )
-            files.classes = call.classes
-            future: CallFuture[Any] = CallFuture(
-                self._program(function.name, call.runtime),
-                call.archive,
-                self._fuel_limit,
-                conclude,
-                self._counter.next_index(),
-                files,
-            )
-            self._pool.put(future, is_bounded=is_mapped)
-        except BaseException:
-            self._counter.end(calls)
-            raise
-        self._calls.track(future, calls)
-        return future
 
 
 def _progress_reader(counter: CallCounter, pool: WorkerPool) -> Callable[[], ProgressState]:

@@ -16,27 +16,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
-from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
-from noria.client.calls import CALL_EACH, PreparedFunction
-from noria.client.dispatch.labels import call_label, chunk_label
-from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.files.map_files import MapFiles
-from noria.client.files.unit_files import UnitFiles
+from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.files.executor_files import AnyPath
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import each_result
-from noria.client.maps.isolation import CALL_ISOLATED
-from noria.client.maps.mapping import Group, check_arguments
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
-from noria.client.returned_objects import ReturnedObjects
-from noria.client.runtime_choice import RuntimeChoice
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
@@ -45,8 +37,6 @@ from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
-from noria.work.functions import STANDARD
-from noria.work.functions import Arguments as CallArguments
 from noria.work.preludes.call_setup import call_setup
 from noria.work.runtimes import Runtime
 from noria.work.units.ids import ProgramId
@@ -56,7 +46,6 @@ from noria.work.workers import Outcome
 if TYPE_CHECKING:
     from noria.client.estimates.network import NetworkEstimate
     from noria.market.requester.status import JobView
-    from noria.market.requester.units import Part
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -190,15 +179,24 @@ class Executor(futures.Executor):
         env: Mapping[str, str] | None = None,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
-        from noria.client.job.inputs import JobInputs
+        from noria.client.dispatch.dispatcher import Dispatcher
+        from noria.client.dispatch.network_backend import NetworkBackend
         from noria.client.job.settings import JobOptions, settings_of
-        from noria.client.job.verified import BaseExecutor
+        from noria.client.job.verified import VerifiedJob
 
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
         setup = call_setup(env, initializer, initargs)
-        self._streams = RandomStreams(seed, is_sealed=confidential is not None)
-        self._files = ExecutorFiles(files, output, is_confidential=confidential is not None)
+        sandbox = SandboxCalls.from_options(
+            setup,
+            runtime=runtime,
+            packages=packages,
+            seed=seed,
+            files=files,
+            output=output,
+            trust_results=trust_results,
+            is_confidential=confidential is not None,
+        )
         console = console_for(progress)
         options = JobOptions(
             node=node,
@@ -218,26 +216,20 @@ class Executor(futures.Executor):
             title=title,
             confidential=confidential,
         )
-        self._packages = packages if isinstance(packages, str) else tuple(packages)
-        has_folder = (files, output) != (None, None)
-        self._choice = RuntimeChoice(runtime, self._packages, has_folder, setup, is_seeded=seed is not None)
-        self._files.lookups.packages = self._packages
-        objects = ReturnedObjects(
-            self._choice.packages, trusts=trust_results, is_confidential=confidential is not None
-        )
         settings = settings_of(
-            budget, options, runtime=runtime or self._choice.name, warns_of_waits=console is None
+            budget, options, runtime=runtime or sandbox.choice.name, warns_of_waits=console is None
         )
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
         self.choice = settings.choice
-        self._fuel_limit = fuel_limit
         self._runtime = runtime
         self._max_workers = CALLS_AT_ONCE
-        self._base = BaseExecutor(settings, fuel_limit, console, self._files)
-        self._job_thread, self._calls = self._base.job_thread, self._base.calls
-        self.job = self._base.job
-        self._inputs = JobInputs(self._job_thread, self._choice, objects)
+        self._sandbox = sandbox
+        self._job = VerifiedJob(settings, console, sandbox.files)
+        self._job_thread = self._job.thread
+        self._backend = NetworkBackend(sandbox, self._job)
+        self._dispatcher: Dispatcher[AnyNetworkFuture] = Dispatcher(self._backend)
+        self.job = self._job.handle
 
     # ------------------------------------------------------------ concurrent.futures
 
@@ -263,19 +255,7 @@ class Executor(futures.Executor):
         RuntimeError
             After `shutdown`.
         """
-        self._base.check_open()
-        return self._submit(fn, *self._files.submitted(fn, args, kwargs))
-
-    def _submit(self, fn: Callable[..., T], arguments: CallArguments, files: UnitFiles) -> NetworkFuture[T]:
-        def start(function: PreparedFunction, arguments: CallArguments) -> NetworkFuture[T]:
-            files.catch_up(has_folder=self._files.has_folder(function.kind))
-            make = partial(
-                self._inputs.unit, function, partial(function.call, *arguments), files, is_single=True
-            )
-            return self._base.start(make, kind=function.kind, label=call_label(function.name, *arguments))
-
-        prepare = partial(PreparedFunction, choice=self._choice, streams=self._streams)
-        return self._base.calls.graph.submit(NetworkFuture, prepare, fn, arguments, start)
+        return self._dispatcher.submit(fn, args, kwargs)
 
     def map(
         self,
@@ -313,49 +293,9 @@ class Executor(futures.Executor):
         ValueError
             If a size is below 1.
         """
-        from noria.client.dispatch.network_backend import MapChunks
-        from noria.client.job.corrections import Origin
-        from noria.client.job.verified import WINDOW
-
-        self._base.check_open()
-        given = 1 if chunksize is None else chunksize
-        check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
-        caller = CALL_ISOLATED if chunksize is None else CALL_EACH if chunksize > 1 else None
-        items = zip(*iterables, strict=False)
-        is_lazy = buffersize is not None
-        everything = [] if is_lazy else list(items)
-        function = PreparedFunction(fn, self._choice, caller, self._streams)
-        function.begin_map(everything)
-        if function.runtime != STANDARD.runtime:
-            self._inputs.require(function.name, function.runtime, function.libraries)
-        files = MapFiles(self._files, fn, kind_of(fn), items if is_lazy else everything)
-        self._base.calls.counter.expect(len(everything))
-
-        if chunksize is None:
-            chunks = MapChunks(
-                self._base, self._inputs, function, kind_of(fn), files, is_expected=not is_lazy
-            )
-            groups = files.groups(chunks.sizer.size)
-            window = buffersize or chunks.sizer.window
-            return each_result(self._base.calls.map(chunks.start, groups, window, timeout, is_lazy=is_lazy))
-        kind = kind_of(fn) if chunksize == 1 else (kind_of(fn), chunksize)
-        submission = self._base.corrections.next_submission()
-
-        def start_unit(group: Group) -> AnyNetworkFuture:
-            first, calls = group
-            encode = partial(function.chunk, calls, first, chunksize)
-            return self._base.start(
-                partial(self._inputs.unit, function, encode, files.unit(first, calls)),
-                calls=0,
-                kind=kind,
-                is_bounded=True,
-                origin=Origin(submission, first, None if chunksize == 1 else len(calls)),
-                label=chunk_label(function.name, calls, first),
-            )
-
-        groups = files.groups(lambda: chunksize)
-        window = buffersize or WINDOW
-        return self._base.calls.fixed_map(start_unit, groups, chunksize, window, timeout, is_lazy=is_lazy)
+        return self._dispatcher.map(
+            fn, iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize
+        )
 
     @property
     def program(self) -> ProgramId:
@@ -365,11 +305,11 @@ class Executor(futures.Executor):
     @property
     def streams(self) -> RandomStreams:
         """The calls' random streams, from which a caller of `submit_archive` takes its keys."""
-        return self._streams
+        return self._sandbox.streams
 
     def use_folder(self, source: FolderSource) -> None:
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
-        self._files.fix(source)
+        self._sandbox.files.fix(source)
 
     def submit_archive(
         self,
@@ -400,13 +340,8 @@ class Executor(futures.Executor):
         RuntimeError
             After `shutdown`.
         """
-        self._base.check_open()
-
-        def make() -> tuple[NetworkFuture[T], tuple[Part, ...]]:
-            files = self._files.call((name, shared))[2]
-            return NetworkFuture(name, conclude, files), self._inputs.of_archive(name, archive, shared)
-
-        return self._base.start(make, is_bounded=True, kind=(name, shared), label=label)
+        self._job.check_open()
+        return self._job.calls.start(self._backend.start_archive, name, archive, conclude, shared, label)
 
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
@@ -422,8 +357,8 @@ class Executor(futures.Executor):
         stop_running
             Also stop running calls. Miners do not charge for unfinished calls.
         """
-        self._base.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
-        self._inputs.clear()
+        self._job.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        self._backend.inputs.clear()
 
     def __exit__(
         self,
@@ -432,8 +367,7 @@ class Executor(futures.Executor):
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
-        is_interrupted = exc_type is not None and not issubclass(exc_type, Exception)
-        self.shutdown(stop_running=is_interrupted)
+        self.shutdown(stop_running=is_interrupt(exc_type))
         return False
 
     # ------------------------------------------------------------ extensions
@@ -466,25 +400,25 @@ class Executor(futures.Executor):
         from noria.client.job.verified import FUEL_LIMIT_LONG
         from noria.client.local_executor import LocalExecutor
 
-        limit = self._fuel_limit or FUEL_LIMIT_LONG
-        runtime = self._runtime or self._choice.name
-        options = self._choice.options
+        limit = self._job_thread.settings.fuel_limit or FUEL_LIMIT_LONG
+        runtime = self._runtime or self._sandbox.choice.name
+        options = self._sandbox.choice.options
         with LocalExecutor(
             fuel_limit=limit,
             runtime=runtime,
-            packages=self._packages,
+            packages=self._sandbox.choice.packages,
             progress=False,
             seed=0 if options.is_seeded else None,
             initializer=options.setup.initializer,
             initargs=options.setup.initargs,
             env=dict(options.setup.env),
         ) as local:
-            measured = local._estimate(fn, sample, self._files, compare=compare)
+            measured = local._estimate(fn, sample, self._sandbox.files, compare=compare)
         for fuel in (round(measured.fuel.least), round(measured.fuel.most)):
             # Estimates set the caps on chain, which must not reveal the exact fuel of a confidential call.
             visible = fuel if self._job_thread.job_key is None else rounded_fuel(fuel, limit)
             self._job_thread.estimates.learn(kind_of(fn), visible)
-        return self._base.priced(measured)
+        return self._job.priced(measured)
 
     def stats(self) -> JobView:
         """Return a snapshot of the job's units, fuel, money and assignments."""

@@ -20,15 +20,17 @@ from functools import partial
 from types import TracebackType
 from typing import Literal, Self, Unpack
 
+from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.errors import failure
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.estimates.network import NetworkEstimate
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.job.attempts import UnitOptions
 from noria.client.job.corrections import Origin
 from noria.client.job.programs import Program, given_program
 from noria.client.job.settings import JobOptions, amount_of, settings_of
-from noria.client.job.verified import FUEL_LIMIT_LONG, WINDOW, BaseExecutor
+from noria.client.job.verified import FUEL_LIMIT_LONG, WINDOW, VerifiedJob
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.mapping import check_arguments
 from noria.client.network_futures import NetworkFuture
@@ -36,7 +38,7 @@ from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
 from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.status import JobView
-from noria.market.requester.units import Part, make_part
+from noria.market.requester.units import make_part
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
@@ -109,10 +111,9 @@ class ProgramExecutor:
         )
         self.choice = settings.choice
         self._name = given.name
-        self._fuel_limit = options.get("fuel_limit")
-        self._base = BaseExecutor(settings, self._fuel_limit, console, self._files)
-        self._job_thread = self._base.job_thread
-        self.job = self._base.job
+        self._job = VerifiedJob(settings, console, self._files)
+        self._job_thread = self._job.thread
+        self.job = self._job.handle
         try:
             if settings.choice.sample and self._job_thread.program.source is None:
                 raise InvalidOption("sample", "needs the program on this machine: name the module's file")
@@ -160,8 +161,8 @@ class ProgramExecutor:
         RuntimeError
             After `shutdown`.
         """
-        self._base.check_open()
-        return self._start(data, label=label or call_label(self._name, [data]))
+        self._job.check_open()
+        return self._job.calls.start(self._start, data, label=label or call_label(self._name, [data]))
 
     def map_inputs(
         self, inputs: Iterable[bytes], *, timeout: float | None = None, buffersize: int | None = None
@@ -189,16 +190,16 @@ class ProgramExecutor:
         RuntimeError
             After `shutdown`.
         """
-        self._base.check_open()
+        self._job.check_open()
         check_arguments(timeout=timeout, buffersize=buffersize)
-        submission = self._base.corrections.next_submission()
+        submission = self._job.calls.next_submission()
 
         def start(item: tuple[int, bytes]) -> NetworkFuture[bytes]:
             index, data = item
             label = chunk_label(self._name, [[data]], index)
-            return self._start(data, Origin(submission, index), label=label)
+            return self._job.calls.start(self._start, data, Origin(submission, index), label=label)
 
-        return self._base.calls.map(start, enumerate(inputs), buffersize or WINDOW, timeout, is_lazy=True)
+        return self._job.calls.map(start, enumerate(inputs), buffersize or WINDOW, timeout, is_lazy=True)
 
     def estimate(self, sample: Iterable[bytes]) -> NetworkEstimate:
         """Run representative inputs locally; return fuel, time and price per unit, including the royalty.
@@ -213,7 +214,7 @@ class ProgramExecutor:
         source = self._job_thread.program.source
         if source is None:
             raise ValueError("an estimate needs the program on this machine: name the module's file")
-        limit = self._fuel_limit or FUEL_LIMIT_LONG
+        limit = self._job_thread.settings.fuel_limit or FUEL_LIMIT_LONG
         workers = len(os.sched_getaffinity(0))
         sample = list(sample)
         with WorkerPool(workers, cache=compiled_folder()) as pool:
@@ -233,7 +234,7 @@ class ProgramExecutor:
             input_bytes=max(map(len, sample)),
             has_folder=files.source is not None,
         )
-        return self._base.priced(local)
+        return self._job.priced(local)
 
     def stats(self) -> JobView:
         """Return a snapshot of the job's units, fuel, money and assignments."""
@@ -257,7 +258,7 @@ class ProgramExecutor:
         stop_running
             Also stop running units. Miners do not charge for unfinished units.
         """
-        self._base.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+        self._job.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
 
     def __enter__(self) -> Self:
         """Return the executor."""
@@ -270,30 +271,30 @@ class ProgramExecutor:
         frames: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last unit."""
-        self.shutdown(stop_running=kind is not None and not issubclass(kind, Exception))
+        self.shutdown(stop_running=is_interrupt(kind))
         return False
 
     # ------------------------------------------------------------ internals
 
     def _start(self, data: bytes, origin: Origin | None = None, *, label: str) -> NetworkFuture[bytes]:
-        def make() -> tuple[NetworkFuture[bytes], tuple[Part, ...]]:
-            given = memoryview(data)
-            size = given.nbytes
-            if size > BLOB_BYTES_MAX:
-                raise InputTooLarge(
-                    f"the input has {size:,} bytes, but miners take at most {BLOB_BYTES_MAX:,}: split the "
-                    "work"
-                )
-            if self.program == pinned(SCIENCE).program_id:
-                warn_if_unpatched(given.tobytes())
-            files = self._files.program(has_future=origin is None)
-            return NetworkFuture(self._name, self._conclude, files), (make_part(given.tobytes()),)
-
-        offset = partial(self._offset, data) if self._draws else None
-        is_bounded = origin is not None
-        return self._base.start(
-            make, is_bounded=is_bounded, kind=self._name, origin=origin, offset=offset, label=label
+        given = memoryview(data)
+        size = given.nbytes
+        if size > BLOB_BYTES_MAX:
+            raise InputTooLarge(
+                f"the input has {size:,} bytes, but miners take at most {BLOB_BYTES_MAX:,}: split the work"
+            )
+        if self.program == pinned(SCIENCE).program_id:
+            warn_if_unpatched(given.tobytes())
+        files = self._files.program(has_future=origin is None)
+        future = NetworkFuture(self._name, self._conclude, files)
+        options = UnitOptions(
+            kind=self._name,
+            label=label,
+            is_bounded=origin is not None,
+            origin=origin,
+            offset=partial(self._offset, data) if self._draws else None,
         )
+        return self._job.start(future, (make_part(given.tobytes()),), options)
 
     def _offset(self, data: bytes, fuel_limit: int) -> int:
         return self._streams.fuel_offset(self.program + blob_id(bytes(data)), fuel_limit)

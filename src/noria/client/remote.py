@@ -211,14 +211,15 @@ class Remote(Pickled):
         raise MalformedResult(f"malformed result: {self!r} gave no answer")
 
     def _use(self, arguments: tuple[Any, ...], given: tuple[Any, ...]) -> Any:
+        from noria.client.dispatch.dispatcher import Dispatcher
+
         others = [one for one in given if isinstance(one, Remote)]
         packages = {
             name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
         }
+        backend = _SANDBOXES.of(tuple(sorted(packages)))._backend.with_setup(self._pickle.setup)
         # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
-        future = _SANDBOXES.of(tuple(sorted(packages)))._submit(
-            USE_WATCHED, (arguments, {}), UnitFiles(), self._pickle.setup
-        )
+        future = Dispatcher(backend).submit_with_files(USE_WATCHED, (arguments, {}), UnitFiles())
         try:
             if future.exception() is None or future.record is not None:
                 print(future.log, end="")
@@ -284,7 +285,7 @@ class _Sandboxes:
             if packages not in self._executors:
                 self._executors[packages] = LocalExecutor(progress=False, packages=packages)
                 # A method that draws from the object's own generator raises an error here.
-                self._executors[packages]._streams.checks_objects = False
+                self._executors[packages]._backend.sandbox.streams.checks_objects = False
             return self._executors[packages]
 
     def close(self) -> None:

@@ -75,8 +75,7 @@ def draw(_: object) -> float:
 
 def gate(executor: Any) -> Future[Any]:
     """Return a future of the executor that the test completes."""
-    calls = executor._calls if isinstance(executor, LocalExecutor) else executor._base.calls
-    return calls.graph.adopt(Future())
+    return executor._backend.calls.graph.adopt(Future())
 
 
 @pytest.fixture(scope="module")

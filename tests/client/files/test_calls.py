@@ -113,7 +113,7 @@ def test_scratch_space_costs_one_failed_attempt(make):
         for _ in range(2):
             error = made.submit(read, "data/a.txt").exception(PATIENCE)
         assert "Path argument" in error.__notes__[0]
-        assert not made._files.has_folder(read.__code__)
+        assert not made._backend.calls.files.has_folder(read.__code__)
         if make is local:
             assert made.stats().units == 2 + 1 + 2 + 2 * 2
         else:
@@ -127,7 +127,7 @@ def test_grouped_calls_get_scratch_space_and_keep_their_streams(make, monkeypatc
     for settings, options in (({"files": []}, {}), ({}, {}), ({}, {"chunksize": 4})):
         with make(seed=1, **settings) as made:
             results.append(list(made.map(draw, range(6), **options)))
-            assert made._calls.counter.ended <= made._calls.counter.expected == 6
+            assert made._backend.calls.counter.ended <= made._backend.calls.counter.expected == 6
     assert results[0] == results[1] == results[2]
     assert [number for number, _ in results[0]] == list(range(6))
     assert len({value for _, value in results[0]}) == 6
@@ -239,7 +239,7 @@ def test_a_full_disk_pauses_the_job(monkeypatch, tmp_path):
     monkeypatch.setattr(output, "_save", save)
     monkeypatch.setattr(output, "RETRY_SECONDS", 0.01)
     with world(monkeypatch, tmp_path), executor(output="results") as made, pytest.warns(MachineTrouble):  # noqa: PT031
-        folder, first = made._files.output, made.submit(write, "a")
+        folder, first = made._backend.calls.files.output, made.submit(write, "a")
         try:
             assert is_full.wait(PATIENCE)
             assert made._job_thread._runner.scheduler.is_paused()

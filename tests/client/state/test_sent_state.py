@@ -356,5 +356,5 @@ def test_a_whole_package_does_not_bring_a_secret(load, monkeypatch):
     study = load("import lab, pickle\ndef call(): return pickle.loads(pickle.dumps(lab.RATE))", files)
     with LocalExecutor(1, packages=["lab"]) as executor:
         with pytest.warns(SandboxWarning, match="afresh.*LAB_TOKEN"):
-            captured = executor._choice.capture(study.call)
+            captured = executor._backend.sandbox.choice.capture(study.call)
         assert b"sesame" not in captured.part

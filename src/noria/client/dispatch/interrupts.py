@@ -1,4 +1,4 @@
-"""Tell the user of a notebook or a prompt that a call runs on after the wait for it was interrupted."""
+"""Ctrl-C: it stops the calls of a ``with`` block, but a call runs on if it only ends the wait for it."""
 
 from __future__ import annotations
 
@@ -12,6 +12,11 @@ T = TypeVar("T")
 
 REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True) ends all calls"
 _INTERRUPTED: Final[weakref.WeakSet[Future[Any]]] = weakref.WeakSet()
+
+
+def is_interrupt(kind: type[BaseException] | None) -> bool:
+    """Return whether a ``with`` block ended with an interrupt, and not normally or with an error."""
+    return kind is not None and not issubclass(kind, Exception)
 
 
 def awaited_result(self: Future[T], timeout: float | None = None) -> T:

@@ -1,22 +1,26 @@
-"""Send the automatically sized chunks of one `Executor.map` to its job."""
+"""The backend of `Executor`: calls in the sandboxes of a verified job's miners."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.labels import chunk_label
-from noria.client.files.map_files import MapFiles
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.files.unit_files import UnitFiles
+from noria.client.job.attempts import UnitOptions
 from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
-from noria.client.job.verified import BaseExecutor
+from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
-from noria.client.maps.chunks import FUEL_PER_SECOND, Arguments, ChunkFuture, ChunkSizer
-from noria.client.maps.mapping import Group
-from noria.client.network_futures import AnyNetworkFuture
+from noria.client.maps.chunks import FUEL_PER_SECOND, ChunkSizer
+from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.work.functions import STANDARD, Arguments
+from noria.work.workers import Outcome
 
 REPEATED: Final = (
     "a long call of {} raised among short ones, so it runs again for its exception, and you pay for both "
@@ -24,66 +28,89 @@ REPEATED: Final = (
 )
 
 
-class MapChunks:
-    """Starts and sizes chunks. `is_expected` says whether the progress bar already counts their calls."""
+class NetworkBackend:
+    """A `Backend` over a `VerifiedJob`."""
 
-    def __init__(
-        self,
-        base: BaseExecutor,
-        inputs: JobInputs,
-        function: PreparedFunction,
-        kind: Hashable,
-        files: MapFiles,
-        *,
-        is_expected: bool,
-    ) -> None:
-        self._base = base
-        self._inputs = inputs
-        self._function = function
-        self._kind = kind
-        self._files = files
-        self._is_expected = is_expected
-        self._submission = base.corrections.next_submission()
-        self.sizer = ChunkSizer(base.job_thread.facts.number("unit_fuel_max"))
+    future_type = NetworkFuture
+    keeps_files = True
 
-    def start(self, group: Group) -> ChunkFuture:
-        """Start a chunk and count its calls."""
-        first, calls = group
-        if not self._is_expected:
-            self._base.calls.counter.expect(len(calls))
-        future = self._run(calls, first)
-        self._base.calls.counter.end_with(future, len(calls))
-        return future
+    def __init__(self, sandbox: SandboxCalls, job: VerifiedJob) -> None:
+        self.sandbox = sandbox
+        self.calls = job.calls
+        self.inputs = JobInputs(job.thread, sandbox.choice, sandbox.objects)
+        self._job = job
 
-    def _run(self, chunk: list[Arguments], first: int) -> ChunkFuture:
-        positions: list[int] = []
+    def check_open(self) -> None:
+        """Raise `RuntimeError` after shutdown or in a forked process."""
+        self._job.check_open()
 
-        def start_unit(calls: list[Arguments], /, *, is_next: bool, may_grow: bool) -> AnyNetworkFuture:
-            index = first + positions.pop()
-            encode = partial(self._inputs.chunk, self._function, calls, self.sizer.unit_fuel, index)
-            kept = tuple(calls) if len(calls) > 1 else ()
-            return self._base.start(
-                partial(self._inputs.unit, self._function, encode, self._files.unit(index, calls)),
-                calls=0,
-                kind=self._kind,
-                joins=len(calls),
-                is_bounded=True,
-                is_next=is_next,
-                may_grow=may_grow,
-                origin=Origin(self._submission, index, len(calls), self._run, kept),
-                label=chunk_label(self._function.name, calls, index),
-            )
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+        """Begin a ``submit``."""
 
-        return ChunkFuture(chunk, start_unit, self._note, positions.append)
+        def start(function: PreparedFunction, arguments: Arguments) -> AnyNetworkFuture:
+            files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
+            options = UnitOptions(kind=function.kind, label=call_label(function.name, *arguments))
+            encode = partial(function.call, *arguments)
+            future, parts = self.inputs.unit(function, encode, files, is_single=True)
+            return self._job.start(future, parts, options)
 
-    def _note(self, calls: int, unit: AnyNetworkFuture) -> None:
-        if (settled := unit.settled) is not None:
-            slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
-            self.sizer.note(calls, settled.fuel, slowest)
-            if settled.fuel > self.sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
-                # As an error, the warning would leave the chunk without an end.
-                with suppress(Warning):
-                    warn_of_job(REPEATED.format(self._function.name), CallRetried)
+        return CallPlan(fn, self.sandbox.prepare, start)
+
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``."""
+        function = self.sandbox.prepare_map(fn, items, chunksize)
+        if function.runtime != STANDARD.runtime:
+            self.inputs.require(function.name, function.runtime, function.libraries)
+        if chunksize is not None:
+            return MapPlan(partial(self._start_fixed, function, chunksize), WINDOW)
+        sizer = ChunkSizer(self._job.thread.facts.number("unit_fuel_max"))
+        start = partial(self._start_automatic, function, sizer.unit_fuel)
+        return MapPlan(start, sizer.window, sizer.size, partial(_note, function.name, sizer))
+
+    def start_archive(
+        self, name: str, archive: bytes, conclude: Callable[[Outcome], Any], shared: bytes, label: str
+    ) -> AnyNetworkFuture:
+        """Queue a prebuilt input. See `Executor.submit_archive`."""
+        options = UnitOptions(kind=(name, shared), label=label, is_bounded=True)
+        _, _, files = self.sandbox.files.call(options.kind)
+        parts = self.inputs.of_archive(name, archive, shared)
+        return self._job.start(NetworkFuture(name, conclude, files), parts, options)
+
+    def _start_fixed(self, function: PreparedFunction, chunksize: int, unit: MapUnit) -> AnyNetworkFuture:
+        options = UnitOptions(
+            kind=function.kind if chunksize == 1 else (function.kind, chunksize),
+            label=chunk_label(function.name, unit.calls, unit.first),
+            is_bounded=True,
+            origin=Origin(unit.submission, unit.first, None if chunksize == 1 else len(unit.calls)),
+        )
+        encode = partial(function.chunk, unit.calls, unit.first, chunksize)
+        future, parts = self.inputs.unit(function, encode, unit.files)
+        return self._job.start(future, parts, options)
+
+    def _start_automatic(self, function: PreparedFunction, fuel: int, unit: MapUnit) -> AnyNetworkFuture:
+        kept = tuple(unit.calls) if len(unit.calls) > 1 else ()
+        options = UnitOptions(
+            kind=function.kind,
+            label=chunk_label(function.name, unit.calls, unit.first),
+            calls=len(unit.calls),
+            is_bounded=True,
+            is_next=unit.is_next,
+            may_grow=unit.may_grow,
+            origin=Origin(unit.submission, unit.first, len(unit.calls), unit.rerun, kept),
+        )
+        encode = partial(self.inputs.chunk, function, unit.calls, fuel, unit.first)
+        future, parts = self.inputs.unit(function, encode, unit.files)
+        return self._job.start(future, parts, options)
+
+
+def _note(name: str, sizer: ChunkSizer, calls: int, unit: AnyNetworkFuture) -> None:
+    if (settled := unit.settled) is not None:
+        slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
+        sizer.note(calls, settled.fuel, slowest)
+        if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
+            # As an error, the warning would leave the chunk without an end.
+            with suppress(Warning):
+                warn_of_job(REPEATED.format(name), CallRetried)
 
 
 def _has_raised(unit: AnyNetworkFuture) -> bool:

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import atexit
+import itertools
 import weakref
 from collections.abc import Callable, Iterator, Sized
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, ParamSpec, TypeVar
 
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.maps.call_counter import CallCounter
-from noria.client.maps.chunks import ChunkFuture, each_result
-from noria.client.maps.mapping import Group, MapFuture, MapRun
+from noria.client.maps.mapping import MapFuture, MapRun
 from noria.client.progress import ProgressBar
 from noria.primitives.concurrency.interpreter_exit import interruptible
 
 T = TypeVar("T")
+F = TypeVar("F", bound=Future[Any])
+P = ParamSpec("P")
 G = TypeVar("G", bound=tuple[int, Sized])
 
 
@@ -47,12 +49,14 @@ class Submissions:
         self.graph = TaskGraph(self.counter)
         self.bar: ProgressBar | None = None
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
+        self._numbers = itertools.count()
         self._is_shut = False
         _ALL.add(self)
 
     def show(self, bar: ProgressBar) -> None:
         """Show the calls, and the hashing of their files, in this bar."""
-        self.bar, counter = bar, self.counter
+        self.bar = bar
+        counter = self.counter
 
         def on_reading(done: int, total: int) -> None:
             counter.note_reading(done, total)
@@ -66,9 +70,24 @@ class Submissions:
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
 
-    def track(self, future: Future[Any], calls: int) -> None:
-        """Show the bar, and count `calls` calls as finished when the future is done."""
-        self.counter.end_with(self.graph.adopt(future), calls)
+    def next_submission(self) -> int:
+        """Return the number of a new ``submit`` or ``map``, by which a correction names it."""
+        return next(self._numbers)
+
+    def start(self, queue: Callable[P, F], /, *args: P.args, **kwargs: P.kwargs) -> F:
+        """Count the one call that `queue` starts, and accept its future as an argument of later calls."""
+        self.counter.expect(1)
+        try:
+            future = queue(*args, **kwargs)
+        except BaseException:
+            self.counter.end(1)
+            raise
+        self.counter.end_with(self.graph.adopt(future), 1)
+        self.start_bar()
+        return future
+
+    def start_bar(self) -> None:
+        """Show the progress bar, if there is one."""
         if self.bar is not None:
             self.bar.start()
 
@@ -92,41 +111,6 @@ class Submissions:
         run = MapRun(start, groups, limit, drop, is_lazy=is_lazy)
         self._runs.add(run)
         return run.results(timeout)
-
-    def fixed_map(
-        self,
-        start: Callable[[Group], Any],
-        groups: Iterator[Group],
-        chunksize: int,
-        window: int,
-        timeout: float | None,
-        *,
-        is_lazy: bool,
-    ) -> Iterator[Any]:
-        """Run a map with a fixed `chunksize`, and count its calls. `start` queues a unit of such a map."""
-        counter = self.counter
-
-        def start_chunk(group: Group) -> ChunkFuture:
-            first, calls = group
-            positions: list[int] = []
-
-            def start_unit(some: list[Any], /, **_: bool) -> Any:
-                return start((first + positions.pop(), some))
-
-            return ChunkFuture(calls, start_unit, on_position=positions.append, is_fixed=True)
-
-        def start_counted(group: Group) -> Any:
-            counter.expect(len(group[1]) * is_lazy)
-            try:
-                future = start(group) if chunksize == 1 else start_chunk(group)
-            except BaseException:
-                counter.end(len(group[1]))
-                raise
-            counter.end_with(future, len(group[1]))
-            return future
-
-        results = self.map(start_counted, groups, window, timeout, is_lazy=is_lazy)
-        return results if chunksize == 1 else each_result(results)
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls, and close the pool or job when the others have ended."""

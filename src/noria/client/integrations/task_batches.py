@@ -65,6 +65,7 @@ class BatchRunner:
 
     def __init__(self, executor: Executor | LocalExecutor, *, is_borrowed: bool = False) -> None:
         self.executor = executor
+        self._dispatcher = executor._dispatcher
         self._is_borrowed = is_borrowed
         self._is_closed = False
         self._pending: set[ChunkFuture] = set()
@@ -111,34 +112,34 @@ class BatchRunner:
 
     def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer) -> Any:
         """Queue tasks as one unit, or raise `NeedsOwnUnit` if they need a folder."""
-        files = self.executor._files
+        files = self._dispatcher.calls.files
         first = sent[0][1]
         kinds = [kind_of(task[0]) for _, task in sent]
         if len(sent) > 1 and any(map(files.has_folder, kinds)):
             raise NeedsOwnUnit
-        self.executor._calls.check_open()
+        self._dispatcher.calls.check_open()
         (tasks,), _, unit = files.call(kinds[0], (sent,), calls=len(sent), has_future=False)
         sizer.is_single |= unit.source is not None
         _, (_, positional, named) = tasks[0]
         files.check_lookups(first[0], kinds[0], positional, named, unit)
-        return self.executor._submit(
+        return self._dispatcher.submit_with_files(
             _caller(self.call_some, first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit
         )
 
     def _keys(self, tasks: Sequence[Task]) -> list[bytes]:
         """Return the key of each task's random stream."""
-        streams = self.executor._streams
+        sandbox = self.executor._backend.sandbox
         keys = []
         prepared: dict[int, PreparedFunction] = {}
         for task in tasks:
             try:
                 function, positional, named = portable(task)
                 if id(task[0]) not in prepared:
-                    prepared[id(task[0])] = PreparedFunction(function, self.executor._choice, None, streams)
+                    prepared[id(task[0])] = sandbox.prepare(function)
                 keys.append(prepared[id(task[0])].key(positional, named, 0))
             except ValueError:
                 # Sending the task reports the problem.
-                keys.append(streams.next_key(b"task"))
+                keys.append(sandbox.streams.next_key(b"task"))
         return keys
 
     def close(self) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import threading
 import weakref
 from collections.abc import Callable
@@ -110,11 +109,6 @@ class Corrections:
         self.watchers: list[Callable[[AnyNetworkFuture], None]] = []
         self._lock = threading.Lock()
         self._found: dict[tuple[int, int], Correction] = {}
-        self._submissions = itertools.count()
-
-    def next_submission(self) -> int:
-        """Return the number of a new ``submit`` or ``map``."""
-        return next(self._submissions)
 
     def add(self, correction: Correction) -> None:
         """Record a correction. It replaces an earlier one of the same call."""

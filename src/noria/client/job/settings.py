@@ -71,6 +71,8 @@ class JobThreadSettings:
     wallet: Wallet | None
     public: bool
     title: str
+    fuel_limit: int | None = None
+    """Maximum fuel per unit. None uses the limit of a certificate, and raises it for calls that need more."""
     program: GivenProgram | None = None
     rule: EnclaveRule | None = None
     dispute: bool | None = None
@@ -153,6 +155,7 @@ def settings_of(
         may_grow=miners is None,
         rule=rule,
         title=options.get("title") or program_name(),
+        fuel_limit=fuel_limit,
         program=program,
         patience_seconds=patience,
         warns_of_waits=warns_of_waits,

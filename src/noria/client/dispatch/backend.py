@@ -1,0 +1,109 @@
+"""What a `Dispatcher` needs of the place where calls run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+from noria.client.dispatch.submissions import Submissions
+from noria.client.files.unit_files import UnitFiles
+from noria.client.maps.chunks import ChunkFuture
+from noria.work.functions import Arguments
+
+F_co = TypeVar("F_co", bound=Future[Any], covariant=True)
+
+Items: TypeAlias = list[tuple[Any, ...]]
+"""The arguments of consecutive calls of a map."""
+
+
+@dataclass(frozen=True, slots=True)
+class CallPlan:
+    """How a backend runs the call of one ``submit``.
+
+    Attributes
+    ----------
+    function
+        The user's function, or a wrapper around it.
+    prepare
+        Copies a function. It runs during ``submit``.
+    start
+        Queues the copy with its arguments. If these hold futures, it runs when their values have arrived.
+    """
+
+    function: Callable[..., Any]
+    prepare: Callable[[Callable[..., Any]], Any]
+    start: Callable[[Any, Arguments], Future[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class MapUnit:
+    """The calls of a map that share one unit.
+
+    Attributes
+    ----------
+    submission, first
+        The number of the map, and the position of the first call in it.
+    calls, files
+        The arguments of each call, and the unit's files.
+    is_next, may_grow
+        See `noria.client.maps.chunks.StartUnit`.
+    rerun
+        Queues calls of the same map again, given the position of the first.
+    """
+
+    submission: int
+    first: int
+    calls: Items
+    files: UnitFiles
+    is_next: bool
+    may_grow: bool
+    rerun: Callable[[Items, int], ChunkFuture]
+
+
+@dataclass(frozen=True, slots=True)
+class MapPlan:
+    """How a backend runs the calls of one ``map``.
+
+    Attributes
+    ----------
+    start
+        Queues a unit, without blocking.
+    window
+        Maximum number of queued or running units, or a function that returns it.
+    size
+        Without a ``chunksize``: returns the number of calls for the next unit.
+    note
+        Without a ``chunksize``: learns from a unit that has ended, given its number of calls and its future.
+    """
+
+    start: Callable[[MapUnit], Future[Any]]
+    window: int | Callable[[], int]
+    size: Callable[[], int] = lambda: 1
+    note: Callable[[int, Any], None] = lambda _calls, _future: None
+
+
+class Backend(Protocol[F_co]):
+    """Encodes calls as units and queues them: in a worker pool, a verified job, a native job or a jail.
+
+    A job closes when its backend is collected. A plan therefore holds its backend, and a finished future
+    must not.
+    """
+
+    calls: Submissions
+    keeps_files: bool
+    """Whether a future holds the files that its call wrote."""
+
+    @property
+    def future_type(self) -> type[F_co]:
+        """The class of the futures."""
+
+    def check_open(self) -> None:
+        """Raise `RuntimeError` if the backend accepts no more calls."""
+
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+        """Begin a ``submit``."""
+
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``, and copy its function. `items` is empty if the map consumes them lazily."""

@@ -1,0 +1,117 @@
+"""``submit`` and ``map``, for every executor of Python functions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from noria.client.dispatch.backend import Backend, Items, MapPlan, MapUnit
+from noria.client.dispatch.submissions import Submissions
+from noria.client.files.map_files import MapFiles
+from noria.client.files.unit_files import UnitFiles
+from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.chunks import ChunkFuture, each_result
+from noria.client.maps.mapping import Group, check_arguments
+from noria.work.functions import Arguments
+
+F = TypeVar("F", bound=Future[Any])
+
+
+class Dispatcher(Generic[F]):
+    """Gives calls their files, waits for their futures, groups and counts them, and hands them to a backend.
+
+    It has no state of its own, so several dispatchers can share a job.
+    """
+
+    def __init__(self, backend: Backend[F]) -> None:
+        self._backend = backend
+        self.calls = backend.calls
+
+    def submit(self, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> F:
+        """Schedule one call. See `noria.Executor.submit`."""
+        self._backend.check_open()
+        arguments, files = self.calls.files.submitted(fn, args, kwargs, is_kept=self._backend.keeps_files)
+        return self.submit_with_files(fn, arguments, files)
+
+    def submit_with_files(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
+        """Schedule a call whose files the caller has chosen."""
+        plan = self._backend.plan_call(fn, files)
+
+        def start(function: object, values: Arguments) -> Any:
+            return self.calls.start(plan.start, function, values)
+
+        return self.calls.graph.submit(
+            self._backend.future_type, plan.prepare, plan.function, arguments, start
+        )
+
+    def map(
+        self,
+        fn: Callable[..., Any],
+        iterables: Sequence[Iterable[Any]],
+        *,
+        timeout: float | None,
+        chunksize: int | None,
+        buffersize: int | None,
+    ) -> Iterator[Any]:
+        """Schedule a call for each item, and yield the results in order. See `noria.Executor.map`."""
+        self._backend.check_open()
+        given = 1 if chunksize is None else chunksize
+        check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
+        items = zip(*iterables, strict=False)
+        is_lazy = buffersize is not None
+        known = [] if is_lazy else list(items)
+        plan = self._backend.plan_map(fn, known, chunksize)
+        files = MapFiles(self.calls.files, fn, kind_of(fn), items if is_lazy else known)
+        self.calls.counter.expect(len(known))
+
+        units = _MapUnits(self.calls, plan, files, self.calls.next_submission(), chunksize, is_lazy)
+        groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
+        results = self.calls.map(units.start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy)
+        return results if chunksize == 1 else each_result(results)
+
+
+@dataclass(frozen=True, slots=True)
+class _MapUnits:
+    """Turns the groups of one map into units."""
+
+    calls: Submissions
+    plan: MapPlan
+    files: MapFiles
+    submission: int
+    chunksize: int | None
+    is_lazy: bool
+
+    def start(self, group: Group) -> Any:
+        """Start a group, count its calls, and return its future."""
+        first, items = group
+        counter = self.calls.counter
+        if self.is_lazy:
+            counter.expect(len(items))
+        try:
+            future = self._unit(items, first) if self.chunksize == 1 else self._chunk(items, first)
+        except BaseException:
+            counter.end(len(items))
+            raise
+        counter.end_with(future, len(items))
+        return future
+
+    def _chunk(self, items: Items, first: int) -> ChunkFuture:
+        """Start calls as one unit, which becomes several if they cannot run together."""
+        is_fixed = self.chunksize is not None
+        positions: list[int] = []
+
+        def start(some: Items, /, *, is_next: bool, may_grow: bool) -> Any:
+            position = first + positions.pop()
+            return self._unit(some, position, is_next=is_next and not is_fixed, may_grow=may_grow)
+
+        return ChunkFuture(items, start, self.plan.note, positions.append, is_fixed=is_fixed)
+
+    def _unit(self, items: Items, first: int, *, is_next: bool = False, may_grow: bool = True) -> Future[Any]:
+        files = self.files.unit(first, items)
+        future = self.plan.start(
+            MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk)
+        )
+        self.calls.start_bar()
+        return future

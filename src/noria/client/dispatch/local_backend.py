@@ -1,0 +1,112 @@
+"""The backend of `LocalExecutor`: calls in the sandboxes of this machine's worker pool."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, Self
+
+from noria.client.calls import PreparedFunction
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.dispatch.submissions import Submissions
+from noria.client.files.unit_files import UnitFiles
+from noria.client.futures import CallFuture
+from noria.work.functions import STANDARD, Arguments, Call
+from noria.work.preludes.call_setup import CallSetup
+from noria.work.runtimes import Runtime, ensure_installed
+from noria.work.workers import Outcome, ProgramSource, WorkerPool
+
+WINDOW_PER_WORKER: Final = 4
+"""Maximum number of a map's queued or running calls per worker."""
+
+
+class LocalBackend:
+    """A `Backend` with a pool of its own. `LocalExecutor` documents the parameters and errors."""
+
+    future_type = CallFuture
+    keeps_files = True
+
+    def __init__(
+        self,
+        sandbox: SandboxCalls,
+        workers: int,
+        *,
+        fuel_limit: int,
+        runtime: Runtime | str | None,
+        cache: Path,
+        engine: str,
+        wall_seconds: float,
+    ) -> None:
+        self.sandbox = sandbox
+        self._workers = workers
+        self._fuel_limit = fuel_limit
+        self._runtimes = {runtime.name: runtime} if isinstance(runtime, Runtime) else {}
+        # A missing runtime must raise before a pool exists.
+        self._program("", STANDARD.runtime)
+        self.pool = WorkerPool(workers, cache=cache, engine=engine, wall_seconds=wall_seconds)
+        self.calls = Submissions(self.pool.close, sandbox.files, self.pool.is_own_thread)
+
+    def with_setup(self, setup: CallSetup) -> Self:
+        """Return a backend on the same pool, with another environment and initializer."""
+        other = copy.copy(self)
+        other.sandbox = replace(self.sandbox, choice=self.sandbox.choice.with_setup(setup))
+        return other
+
+    def check_open(self) -> None:
+        """Raise `RuntimeError` after shutdown. The pool itself refuses a forked process."""
+        self.calls.check_open()
+
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+        """Begin a ``submit``."""
+
+        def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[Any]:
+            files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
+            return self.start_call(function, function.call(*arguments), files)
+
+        return CallPlan(fn, self.sandbox.prepare, start)
+
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``. This backend does not size chunks, so it needs a `chunksize`."""
+        assert chunksize is not None
+        function = self.sandbox.prepare_map(fn, items, chunksize)
+        self._program(function.name, function.runtime)
+
+        def start(unit: MapUnit) -> CallFuture[Any]:
+            call = function.chunk(unit.calls, unit.first, chunksize)
+            return self.start_call(function, call, unit.files, is_bounded=True)
+
+        return MapPlan(start, WINDOW_PER_WORKER * self._workers)
+
+    def start_call(
+        self, function: PreparedFunction, call: Call, files: UnitFiles, *, is_bounded: bool = False
+    ) -> CallFuture[Any]:
+        """Queue an encoded call. It waits for room, unless the caller limits its own queued units."""
+        call, conclude = self.sandbox.objects.prepare(
+            function.name, call, has_folder=files.source is not None, kind=function.kind
+        )
+        files.classes = call.classes
+        program = self._program(function.name, call.runtime)
+        return self.start_unit(program, call.archive, conclude, files, is_bounded=is_bounded)
+
+    def start_unit(
+        self,
+        program: ProgramSource,
+        data: bytes,
+        conclude: Callable[[Outcome], Any],
+        files: UnitFiles | None = None,
+        *,
+        is_bounded: bool = False,
+    ) -> CallFuture[Any]:
+        """Queue a unit of any program."""
+        future = CallFuture(program, data, self._fuel_limit, conclude, self.calls.counter.next_index(), files)
+        self.pool.put(future, is_bounded=is_bounded)
+        return future
+
+    def _program(self, function: str, needed: str) -> ProgramSource:
+        name = self.sandbox.choice.select(f"the call of {function}", needed)
+        if (runtime := self._runtimes.get(name)) is None:
+            runtime = self._runtimes[name] = ensure_installed(name)
+        return ProgramSource(runtime.program_id, runtime.path)

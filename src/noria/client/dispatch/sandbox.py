@@ -1,0 +1,61 @@
+"""The options that decide what a call in the sandbox computes, on this machine and on miners alike."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, Self
+
+from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.maps.isolation import CALL_ISOLATED
+from noria.client.random_streams import RandomStreams
+from noria.client.returned_objects import ReturnedObjects
+from noria.client.runtime_choice import RuntimeChoice
+from noria.work.preludes.call_setup import CallSetup
+from noria.work.runtimes import Runtime
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxCalls:
+    """Copies functions for `LocalExecutor` and `Executor`, so that both build the same inputs."""
+
+    choice: RuntimeChoice
+    streams: RandomStreams
+    files: ExecutorFiles
+    objects: ReturnedObjects
+
+    @classmethod
+    def from_options(
+        cls,
+        setup: CallSetup,
+        *,
+        runtime: Runtime | str | None,
+        packages: Iterable[str],
+        seed: int | None,
+        files: Iterable[AnyPath] | None,
+        output: AnyPath | None,
+        trust_results: bool,
+        is_confidential: bool = False,
+    ) -> Self:
+        """Validate the options. `noria.Executor` documents them and their errors."""
+        streams = RandomStreams(seed, is_sealed=is_confidential)
+        executor_files = ExecutorFiles(files, output, is_confidential=is_confidential)
+        has_folder = files is not None or output is not None
+        choice = RuntimeChoice(runtime, packages, has_folder, setup, is_seeded=streams.is_seeded)
+        executor_files.lookups.packages = choice.packages
+        objects = ReturnedObjects(choice.packages, trusts=trust_results, is_confidential=is_confidential)
+        return cls(choice, streams, executor_files, objects)
+
+    def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
+        """Copy a function for single calls."""
+        return PreparedFunction(fn, self.choice, streams=self.streams)
+
+    def prepare_map(
+        self, fn: Callable[..., Any], items: list[tuple[Any, ...]], chunksize: int | None
+    ) -> PreparedFunction:
+        """Copy a function for a map, with the code that runs a chunk of its calls."""
+        caller = CALL_ISOLATED if chunksize is None else CALL_EACH if chunksize > 1 else None
+        function = PreparedFunction(fn, self.choice, caller, self.streams)
+        function.begin_map(items)
+        return function

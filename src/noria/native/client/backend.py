@@ -1,0 +1,231 @@
+"""The backend of `NativeExecutor`: calls and commands in jails, on miners or on this machine."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from concurrent.futures import InvalidStateError
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.files.unit_files import UnitFiles
+from noria.client.integrations.dask_graphs import refuse_disk_shuffle
+from noria.client.job.lifetime import JobLifetime
+from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
+from noria.client.job.verified import WINDOW
+from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.chunks import CHUNK_MAX, ChunkSizer
+from noria.client.random_streams import RandomStreams
+from noria.market.requester.units import Part, WorkUnit
+from noria.native.bootstrap.calls import call_isolated, call_seeded
+from noria.native.bootstrap.chunks import call_some
+from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, check_env, pack_header
+from noria.native.client.functions import NativeCall, NativeFunction, name_of
+from noria.native.client.future import NativeFuture
+from noria.native.client.image.build import Builder
+from noria.native.client.image.origins import Origins
+from noria.native.client.local import LocalJob
+from noria.native.client.requirements import Requirements
+from noria.native.client.thread import NativeJobThread
+from noria.work.functions import Arguments
+from noria.work.preludes.call_setup import CallSetup
+
+T = TypeVar("T")
+
+NONCE_BYTES: Final = 16
+CHUNK_NS: Final = 10**9
+"""Time after which an automatic chunk begins no further call."""
+CHUNKS_PER_WORKER: Final = 4
+"""A list gets at least this many chunks for each worker, because its later calls may be much longer."""
+
+
+class NativeCalls:
+    """Copies functions for jails. `NativeExecutor` documents the options and their errors."""
+
+    def __init__(
+        self,
+        limits: Call,
+        origins: Origins,
+        setup: CallSetup,
+        seed: int | None,
+        files: Iterable[AnyPath] | None,
+        output: AnyPath | None,
+        trust_results: bool,
+    ) -> None:
+        if type(trust_results) is not bool:
+            raise TypeError(f"trust_results must be True or False, not {trust_results!r:.40}")
+        self._trusts = trust_results
+        check_env(setup.env)
+        self.limits = msgspec.structs.replace(limits, env=setup.env)
+        self.streams = RandomStreams(seed)
+        self._builder = Builder(origins, setup, is_seeded=self.streams.is_seeded)
+        self.files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
+
+    def seeded(self, fn: Callable[..., T]) -> Callable[..., T]:
+        """Give one call of a function its random stream, if the executor has a seed."""
+        if not self.streams.is_seeded:
+            return fn
+        return partial(call_seeded, fn, self.streams.next_key(name_of(fn).encode()))
+
+    def prepare(self, fn: Callable[..., Any]) -> NativeFunction:
+        """Copy a function."""
+        return NativeFunction(fn, self._builder, trusts=self._trusts, streams=self.streams)
+
+    def prepare_map(
+        self, fn: Callable[..., Any], items: Items, chunksize: int | None
+    ) -> Callable[[Items, int], NativeCall]:
+        """Copy a function for a map. Return an encoder of its calls, which takes the first one's position."""
+        streams = self.streams
+        target = partial(call_seeded, fn) if streams.is_seeded else fn
+        function = self.prepare(target if chunksize else partial(call_isolated, call_some, target))
+        function.expect(items)
+        key = streams.next_key(b"map " + name_of(fn).encode()) if streams.is_seeded else b""
+
+        def encode(calls: Items, first: int) -> NativeCall:
+            if key:
+                calls = [(streams.key(key, index), *call) for index, call in enumerate(calls, first)]
+            return function.chunk(calls, chunksize) if chunksize else function.call((calls, CHUNK_NS))
+
+        return encode
+
+
+class NativeBackend:
+    """A `Backend` over a native job or this machine's jail, which runs about `workers` calls at once."""
+
+    future_type = NativeFuture
+    keeps_files = False
+
+    def __init__(
+        self, native: NativeCalls, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int
+    ) -> None:
+        self.native = native
+        self.calls = lifetime.calls
+        self._job = job
+        self._lifetime = lifetime
+        self._workers = workers
+        self._requirements: dict[Hashable, Requirements] = {}
+        # The header takes one part.
+        self._shared = SharedParts(BUFFERS_MAX - 1)
+
+    def check_open(self) -> None:
+        """Raise `RuntimeError` after shutdown or in a forked process."""
+        self._lifetime.check_open()
+
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+        """Begin a ``submit``."""
+        name = name_of(fn)
+        kind = kind_of(fn)
+
+        def start(function: NativeFunction, arguments: Arguments) -> NativeFuture[Any]:
+            label = call_label(name, *arguments)
+            call = function.call(*arguments)
+            refuse_disk_shuffle(fn, call.pieces[-1])
+            return self._start(name, call, files, kind, label, may_split=files.calls > 1)
+
+        return CallPlan(self.native.seeded(fn), self.native.prepare, start)
+
+    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``."""
+        name = name_of(fn)
+        kind = kind_of(fn)
+        encode = self.native.prepare_map(fn, items, chunksize)
+
+        def start(unit: MapUnit) -> NativeFuture[Any]:
+            label = chunk_label(name, unit.calls, unit.first)
+            call = encode(unit.calls, unit.first)
+            may_split = chunksize is None and len(unit.calls) > 1
+            return self._start(
+                name,
+                call,
+                unit.files,
+                kind,
+                label,
+                may_split=may_split,
+                is_next=unit.is_next,
+                is_bounded=True,
+            )
+
+        if chunksize is not None:
+            return MapPlan(start, WINDOW)
+        sizer = ChunkSizer(2 * CHUNK_NS)
+        window = CHUNKS_PER_WORKER * self._workers
+        most = max(1, len(items) // window) if items else CHUNK_MAX
+        return MapPlan(start, window, lambda: min(most, sizer.size()), partial(self._note, sizer))
+
+    def start_command(self, argv: Sequence[AnyPath], nonce: bytes | None, label: str) -> NativeFuture[bytes]:
+        """Queue a command. See `NativeExecutor.submit_command`."""
+        words, _, files = self.native.files.call(None, argv, has_future=False)
+        if not (command := tuple(map(os.fspath, words))):
+            raise ValueError("the command is empty")
+        call = self._header(command=command, is_resumable=nonce is not None)
+        call = call if nonce is None else msgspec.structs.replace(call, nonce=nonce)
+        output = self.native.files.output
+        future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, output)
+        return self._queue(future, call, (), files, command[0], label or " ".join(command)[:200])
+
+    def clear(self) -> None:
+        """Free the data that was kept for later calls."""
+        self._shared.clear()
+
+    def _note(self, sizer: ChunkSizer, calls: int, unit: NativeFuture[Any]) -> None:
+        # A unit that never ran has no fuel.
+        with suppress(InvalidStateError):
+            sizer.note(max(1, calls), unit.fuel // self.native.limits.cores, 0)
+
+    def _header(self, **what: Any) -> Call:
+        return msgspec.structs.replace(self.native.limits, nonce=os.urandom(NONCE_BYTES), **what)
+
+    def _start(
+        self,
+        name: str,
+        sent: NativeCall,
+        files: UnitFiles,
+        kind: Hashable,
+        label: str,
+        *,
+        may_split: bool,
+        **how: bool,
+    ) -> NativeFuture[Any]:
+        # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
+        needed = self._requirements.get(kind, sent.requirements) | sent.requirements
+        self._requirements[kind] = needed
+        call = self._header(python=sent.python)
+        if not isinstance(self._job, LocalJob):
+            call = needed.put_into(call)
+        future = NativeFuture(name, sent.decode, call, files, self.native.files.output, may_split=may_split)
+        return self._queue(future, call, self._shared.split(sent.pieces), files, kind, label, **how)
+
+    def _queue(
+        self,
+        future: NativeFuture[T],
+        call: Call,
+        payload: tuple[Part, ...],
+        files: UnitFiles,
+        kind: Hashable,
+        label: str,
+        *,
+        is_next: bool = False,
+        is_bounded: bool = False,
+    ) -> NativeFuture[T]:
+        unit = WorkUnit(
+            PROGRAM,
+            (Part(pack_header(call), None), *payload),
+            call.fuel_limit,
+            on_result=future.receive,
+            on_error=future.fail,
+            on_start=future.begin,
+            kind=kind,
+            is_next=is_next,
+            label=label,
+            folder=files.source if files.source and files.source.folder.entries else None,
+        )
+        future.canceller = self._job.stop_unit
+        future.unit = unit
+        self._job.add(unit, future, is_bounded=is_bounded)
+        return future
