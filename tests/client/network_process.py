@@ -35,7 +35,7 @@ def waits(made: Executor) -> None:
     made.submit(tasks.endless).add_done_callback(tell)
 
     def watch() -> None:
-        while not made._job_thread._is_closed:
+        while not made._job_thread._queue.is_closed:
             time.sleep(0.01)
         say("end")
 

@@ -16,7 +16,7 @@ import pytest
 
 from noria import Executor
 from noria.client.errors import OutOfFuel
-from noria.client.job import thread
+from noria.client.job import thread, unit_queue
 from noria.client.job.warnings import BudgetRunsOut
 from noria.client.network_executor import UnitsWithoutWeight
 from noria.client.receipt_files import InvalidReceiptFile, verify_receipt_file
@@ -181,11 +181,11 @@ def test_cancel_and_stop_reach_the_miners(own: World) -> None:
 def test_calls_behind_a_backlog_run_or_are_cancelled(
     shared: Executor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(thread, "BACKLOG_UNITS", 0)
+    monkeypatch.setattr(unit_queue, "BACKLOG_UNITS", 0)
     assert list(shared.map(pow, range(20), [2] * 20, chunksize=1, timeout=PATIENCE)) == [
         n * n for n in range(20)
     ]
-    monkeypatch.setattr(thread, "GATHER_SECONDS", 10 * PATIENCE)
+    monkeypatch.setattr(unit_queue, "GATHER_SECONDS", 10 * PATIENCE)
     gathered = shared.submit(pow, 2, 3)
     assert gathered.cancel()
     assert wait([gathered], PATIENCE).not_done == set()

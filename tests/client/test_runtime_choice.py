@@ -174,10 +174,10 @@ def test_queued_calls_count_shared_data_once(plain, monkeypatch):
     try:
         for data in [bytes(100_000)] * 5 + [b"x" * 100_000]:
             made.submit(data.count, 0)
-        assert made._job_thread._waiting_bytes // 100_000 == 2
+        assert made._job_thread._queue._waiting_bytes // 100_000 == 2
     finally:
         made.shutdown(stop_running=True)
-    assert made._job_thread._waiting_bytes == 0
+    assert made._job_thread._queue._waiting_bytes == 0
 
 
 def test_a_job_keeps_its_first_runtime(plain):

@@ -9,12 +9,9 @@ import asyncio
 import logging
 import os
 import threading
-from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import partial
 from typing import Final, Protocol
 
 import msgspec
@@ -38,6 +35,7 @@ from noria.client.job.setup import (
     job_program,
     local_execution_for,
 )
+from noria.client.job.unit_queue import UnitQueue
 from noria.client.job.warnings import (
     BudgetExceedsCover,
     BudgetRunsOut,
@@ -64,7 +62,6 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.market.requester.verification.policy import VerificationPolicy, evaluate
-from noria.market.requester.verification.verified_result import Rerun, Reviser, VerifiedResult
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -72,30 +69,14 @@ from noria.work.runtimes import Runtime
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import JobKey
 
-QUEUE_UNITS_MAX: Final = 10_000
-QUEUE_BYTES_MAX: Final = 512 << 20
-"""Limits on queued units and their input bytes. Further submissions block."""
-MANIFEST_MEMORY_FACTOR: Final = 8
-"""A queued folder takes about this many times the memory of its manifest. Its files stay on disk."""
 CONNECT_SECONDS: Final = 60.0
 TOP_UP_SECONDS: Final = 120.0
 CLOSE_SECONDS: Final = 60.0
 """Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 1.0
-BACKLOG_UNITS: Final = 128
-GATHER_SECONDS: Final = 0.01
-"""While more than `BACKLOG_UNITS` wait for a miner, new units reach the loop in batches of this length."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
-
-
-@dataclass(frozen=True, slots=True)
-class _Submission:
-    """The job's copy of a submitted unit, and the future that waits for it."""
-
-    queued: WorkUnit
-    owner: AnyNetworkFuture
 
 
 class _Runner(Protocol):
@@ -128,30 +109,21 @@ class JobThread:
         self.settings = settings
         self._is_paused = is_paused
         self.owner = os.getpid()
-        self._lock = threading.Lock()
-        self._room = threading.Condition(self._lock)
-        self._waiting_units = 0
-        self._waiting_bytes = 0
-        self._waiting_parts: Counter[int] = Counter()
-        self._live: dict[WorkUnit, _Submission] = {}
-        self._doubts = 0
-        self._new: list[WorkUnit] = []
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
-        self._none_left = threading.Condition(self._lock)
         self._runner: _Runner | None = None
         self._running: asyncio.Task[None] | None = None
         self._transport: Transport | None = None
         self._local_runs: PoolExecution | None = None
         self._journal: JobJournal | None = None
         self._error: Exception | None = None
-        self._is_closed = False
         self._final: JobView | None = None
         self.job_key = None if settings.rule is None else JobKey.generate()
         self.custody: KeyCustody | None = None
         self.estimates = FuelEstimates()
         self.wallet = settings.wallet or open_wallet()
         self._threads = JobLoop()
+        self._queue = UnitQueue(self._threads)
         try:
             self._connected: Connected = self._threads.ask(
                 connect(settings.node, self._warn_network), CONNECT_SECONDS
@@ -198,97 +170,16 @@ class JobThread:
         RuntimeError
             After `close`.
         """
-        sizes = {id(part): len(part.data) for part in unit.parts}
-        if unit.folder is not None:
-            sizes[id(unit.folder)] = MANIFEST_MEMORY_FACTOR * len(unit.folder.folder.manifest)
-        waits = [True]
-
-        def dequeue() -> None:
-            """Free the unit's space in the queue, once."""
-            if waits:
-                waits.clear()
-                with self._room:
-                    self._count_waiting(sizes, -1)
-                    self._room.notify_all()
-
-        def on_start() -> bool:
-            dequeue()
-            return unit.on_start()
-
-        def on_result(result: VerifiedResult) -> None:
-            self._threads.deliver(lambda: self._ended(unit, lambda: unit.on_result(result)))
-
-        def on_error(error: Exception) -> None:
-            dequeue()
-            self._threads.deliver(lambda: self._ended(unit, lambda: unit.on_error(error)))
-
-        def on_retry(result: VerifiedResult) -> None:
-            self._threads.deliver(lambda: unit.on_retry(result))
-
-        queued = unit.with_callbacks(
-            on_result=on_result, on_error=on_error, on_start=on_start, on_retry=on_retry
-        )
-        queued.reviser = Reviser(partial(self._on_rerun, unit.reviser), self._on_doubt)
-        is_internal = self._threads.is_current
-        with self._room:
-            while not (self._is_closed or is_internal or is_bounded or self._has_room(sizes)):
-                self._room.wait()
-            if self._is_closed and not is_internal:
-                raise RuntimeError("cannot schedule new futures after shutdown")
-            self._count_waiting(sizes, 1)
-            self._live[unit] = _Submission(queued, owner)
-            self._new.append(queued)
-            is_urgent = self._waiting_units <= BACKLOG_UNITS
-            is_first = len(self._new) == 1
-        loop = self._threads.loop
-        if is_urgent:
-            loop.call_soon_threadsafe(self._add_new)
-        elif is_first:
-            loop.call_soon_threadsafe(loop.call_later, GATHER_SECONDS, self._add_new)
-
-    def _count_waiting(self, sizes: dict[int, int], change: int) -> None:
-        """Add or remove a unit, given its parts' sizes by `id`. A part that units share counts once."""
-        self._waiting_units += change
-        for part, size in sizes.items():
-            if part not in self._waiting_parts:
-                self._waiting_bytes += size
-            self._waiting_parts[part] += change
-            if not self._waiting_parts[part]:
-                del self._waiting_parts[part]
-                self._waiting_bytes -= size
-
-    def _has_room(self, sizes: dict[int, int]) -> bool:
-        size = sum(size for part, size in sizes.items() if part not in self._waiting_parts)
-        units = self._waiting_units
-        return not units or (units < QUEUE_UNITS_MAX and self._waiting_bytes + size <= QUEUE_BYTES_MAX)
-
-    def _ended(self, unit: WorkUnit, deliver: Callable[[], None]) -> None:
-        try:
-            deliver()
-        finally:
-            with self._none_left:
-                self._live.pop(unit, None)
-                self._none_left.notify_all()
-
-    def _on_doubt(self, change: int = 1) -> None:
-        with self._none_left:
-            self._doubts += change
-            self._none_left.notify_all()
-
-    def _on_rerun(self, reviser: Reviser, rerun: Rerun) -> None:
-        self._threads.deliver(lambda: reviser.on_rerun(rerun))
-        self._threads.deliver(lambda: self._on_doubt(-1))
+        self._queue.put(unit, owner, self._add_new, is_bounded=is_bounded)
 
     def wait(self, timeout_seconds: float | None) -> bool:
         """Wait until all units and reruns have ended; return False after the timeout."""
-        with self._none_left:
-            return self._none_left.wait_for(lambda: not self._live and not self._doubts, timeout_seconds)
+        return self._queue.wait(timeout_seconds)
 
     def stop_unit(self, unit: WorkUnit) -> None:
         """Cancel a unit, even if it is running."""
-        # No lock: the lookup is atomic, and a finaliser may call this while its thread holds the lock.
-        if (submission := self._live.get(unit)) is not None:
-            self._threads.soon(lambda: self._stop(submission.queued))
+        if (queued := self._queue.copy_of(unit)) is not None:
+            self._threads.soon(lambda: self._stop(queued))
 
     def _stop(self, unit: WorkUnit) -> None:
         self._add_new()
@@ -299,10 +190,7 @@ class JobThread:
             unit.on_error(CancelledError())
 
     def _add_new(self) -> None:
-        with self._lock:
-            new = self._new
-            self._new = []
-        for unit in new:
+        for unit in self._queue.take_new():
             self._add(unit)
 
     def _add(self, unit: WorkUnit) -> None:
@@ -491,11 +379,8 @@ class JobThread:
         stop_running
             Also stop running units.
         """
-        with self._room:
-            was_closed = self._is_closed
-            self._is_closed = True
-            live = [submission.owner for submission in self._live.values()]
-            self._room.notify_all()
+        was_closed = self._queue.is_closed
+        live = self._queue.close()
         if cancel_queued:
             for owner in live:
                 if stop_running:
@@ -511,8 +396,7 @@ class JobThread:
 
     def _end(self, hurry: bool) -> None:
         if hurry:
-            with self._none_left:
-                self._none_left.wait_for(lambda: not self._live, HURRY_SECONDS)
+            self._queue.wait_for_units(HURRY_SECONDS)
         else:
             self.wait(None)
         with self._ending:
