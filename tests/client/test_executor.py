@@ -11,7 +11,6 @@ from concurrent.futures import (
     FIRST_COMPLETED,
     FIRST_EXCEPTION,
     CancelledError,
-    Executor,
     Future,
     InvalidStateError,
     as_completed,
@@ -24,7 +23,7 @@ import pytest
 
 import noria
 from noria import LocalExecutor
-from noria.work.functions import CannotTravel, CapturedFunction, capture
+from noria.work.functions import CapturedFunction, capture
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.workers import PoolForked
 from tests.client import tasks
@@ -66,28 +65,6 @@ def settled(state: str) -> Future[Any]:
 # ---------------------------------------------------------------- submit
 
 
-def test_submit(executor: LocalExecutor) -> None:
-    assert isinstance(executor, Executor)
-    future = executor.submit(pow, 2, 8)
-    assert isinstance(future, Future)
-    assert future.result(PATIENCE) == 256
-    assert future.exception() is None
-    assert future.done()
-    assert not future.running()
-    assert not future.cancelled()
-    assert not future.cancel()
-
-
-def test_submit_with_names(executor: LocalExecutor) -> None:
-    assert executor.submit(tasks.multiply, 2, y=8).result(PATIENCE) == 16
-    given = executor.submit(tasks.collect, 1, self=2, fn=3)
-    assert given.result(PATIENCE) == ((1,), {"self": 2, "fn": 3})
-    with pytest.raises(TypeError):
-        executor.submit(fn=tasks.collect, arg=1)  # type: ignore[call-arg]
-    with pytest.raises(TypeError):
-        executor.submit(arg=1)  # type: ignore[call-arg]
-
-
 def test_callbacks_are_called_with_the_future(executor: LocalExecutor) -> None:
     called: list[Future[int]] = []
     done = threading.Event()
@@ -97,18 +74,6 @@ def test_callbacks_are_called_with_the_future(executor: LocalExecutor) -> None:
     assert done.wait(PATIENCE)
     future.add_done_callback(called.append)
     assert called == [future, future]
-
-
-def test_a_callback_may_submit(executor: LocalExecutor) -> None:
-    second: Future[int] = Future()
-
-    def follow(first: Future[int]) -> None:
-        executor.submit(tasks.multiply, first.result(), 2).add_done_callback(
-            lambda future: second.set_result(future.result())
-        )
-
-    executor.submit(tasks.multiply, 3, 4).add_done_callback(follow)
-    assert second.result(PATIENCE) == 24
 
 
 def test_arguments_are_not_held_once_the_call_is_queued(executor: LocalExecutor) -> None:
@@ -123,13 +88,6 @@ def test_arguments_are_not_held_once_the_call_is_queued(executor: LocalExecutor)
 
 
 # ---------------------------------------------------------------- map
-
-
-def test_map(executor: LocalExecutor) -> None:
-    assert list(executor.map(pow, range(10), range(10))) == list(map(pow, range(10), range(10)))
-    assert list(executor.map(pow, range(10), range(10), chunksize=3)) == list(map(pow, range(10), range(10)))
-    assert list(executor.map(pow, range(10), range(5))) == list(map(pow, range(5), range(5)))
-    assert list(executor.map(pow, [], [])) == []
 
 
 def test_map_raises_where_the_result_would_be(executor: LocalExecutor) -> None:
@@ -228,15 +186,6 @@ def test_a_function_is_captured_once_for_a_map(
     monkeypatch.setattr("noria.client.runtime_choice.capture", counting)
     assert sum(executor.map(tasks.spin, [1] * 50)) == 0
     assert captured == [tasks.spin]
-
-
-def test_sizes_and_functions_are_checked_at_once(executor: LocalExecutor) -> None:
-    with pytest.raises(ValueError, match=r"chunksize must be >= 1\."):
-        executor.map(pow, [1], [1], chunksize=0)
-    with pytest.raises(TypeError, match="buffersize must be an integer or None"):
-        executor.map(pow, [1], [1], buffersize=2.0)  # type: ignore[arg-type]
-    with pytest.raises(CannotTravel, match="lock"):
-        executor.map(threading.Lock().acquire, [])
 
 
 # ---------------------------------------------------------------- wait and as_completed

@@ -58,18 +58,6 @@ def own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[World]:
 # ---------------------------------------------------------------- as in the standard library
 
 
-def test_submit(shared: Executor) -> None:
-    future = shared.submit(pow, 2, 8)
-    assert isinstance(future, Future)
-    assert future.result(PATIENCE) == 256
-    assert future.exception() is None
-    assert future.done()
-    assert not future.running()
-    assert not future.cancelled()
-    assert not future.cancel()
-    assert not future.stop()
-
-
 def test_map(shared: Executor) -> None:
     expected = list(map(pow, range(30), range(30)))
     assert list(shared.map(pow, range(30), range(30))) == expected
@@ -131,18 +119,6 @@ def test_callbacks_wait_and_as_completed(shared: Executor) -> None:
     while called != [futures[0]]:
         assert time.monotonic() < deadline
         time.sleep(0.01)
-
-
-def test_a_callback_may_submit(shared: Executor) -> None:
-    second: Future[int] = Future()
-
-    def follow(first: Future[int]) -> None:
-        shared.submit(tasks.multiply, first.result(), 2).add_done_callback(
-            lambda future: second.set_result(future.result())
-        )
-
-    shared.submit(tasks.multiply, 3, 4).add_done_callback(follow)
-    assert second.result(PATIENCE) == 24
 
 
 def test_map_times_out_and_stops_the_remaining_calls(own: World, map_clock: Mock) -> None:

@@ -112,12 +112,17 @@ class Submissions:
         self._runs.add(run)
         return run.results(timeout)
 
+    @property
+    def may_wait(self) -> bool:
+        """Whether the caller may wait for the calls. A future's callback would wait for its own thread."""
+        return not (self.graph.is_current or self._is_own_thread())
+
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls, and close the pool or job when the others have ended."""
         self._is_shut = True
         cancel_futures = cancel_futures or stop_running
         close = partial(self._close, cancel_queued=cancel_futures, stop_running=stop_running)
-        may_wait = wait and not self.graph.is_current
+        may_wait = wait and self.may_wait
         if cancel_futures:
             self._cancel_unstarted()
         if stop_running:
@@ -125,7 +130,7 @@ class Submissions:
         try:
             if cancel_futures or not self.graph.is_busy:
                 close(wait=may_wait)
-            elif may_wait and not self._is_own_thread():
+            elif may_wait:
                 self.graph.wait()
                 close(wait=True)
             else:

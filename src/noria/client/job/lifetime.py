@@ -24,6 +24,9 @@ class Job(Protocol):
     def view(self) -> JobView:
         """Return the job's snapshot."""
 
+    def is_own_thread(self) -> bool:
+        """Return whether the caller runs in a thread that the job's units need."""
+
     def close(self, *, wait: bool, cancel_queued: bool, stop_running: bool) -> None:
         """Refuse new units and close the job when the submitted units have ended."""
 
@@ -39,7 +42,7 @@ class JobLifetime:
         summary: Callable[[JobView], list[str]] = closing_lines,
     ) -> None:
         self.owner = os.getpid()
-        self.calls = Submissions(job.close, files)
+        self.calls = Submissions(job.close, files, job.is_own_thread)
         self._job = job
         self._console = console
         self._summary = summary
@@ -59,7 +62,7 @@ class JobLifetime:
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls and close the job when the submitted calls have ended."""
         self.calls.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
-        if wait and self._console is not None:
+        if wait and self.calls.may_wait and self._console is not None:
             for line in self._summary(self._job.view()):
                 self._console.print(line, highlight=False)
             self._console = None

@@ -367,6 +367,10 @@ class JobThread:
 
     # ------------------------------------------------------------ closing
 
+    def is_own_thread(self) -> bool:
+        """Return whether the caller runs in the job's loop or in its result thread."""
+        return self._threads.is_current
+
     def close(self, *, wait: bool, cancel_queued: bool, stop_running: bool) -> None:
         """Refuse new units and close the job when the submitted units have ended.
 

@@ -130,9 +130,11 @@ class VerifiedJob:
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls and close the job when the submitted calls have ended."""
         self._lifetime.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
-        if wait and self._folders is not None:
+        if not (wait and self.calls.may_wait):
+            return
+        if self._folders is not None:
             self._folders.clear()
-        if wait and not self._is_concluded:
+        if not self._is_concluded:
             self._is_concluded = True
             self._conclude(is_interrupted=stop_running)
 

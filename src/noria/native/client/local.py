@@ -86,7 +86,7 @@ class LocalJob:
     def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
         """Queue a unit, or raise `RuntimeError` after `close`."""
         with self._changed:
-            if self._is_closed and not vars(self._own):
+            if self._is_closed and not self.is_own_thread():
                 raise RuntimeError("cannot schedule new futures after shutdown")
             self._live[unit] = _Live(owner, self._pool.submit(self._serve, unit))
             self._units += 1
@@ -175,6 +175,10 @@ class LocalJob:
         """Raise `JobError`."""
         raise JobError("NativeExecutor.local() has no budget, because its calls are free")
 
+    def is_own_thread(self) -> bool:
+        """Return whether the caller is one of the workers."""
+        return hasattr(self._own, "is_worker")
+
     def close(self, *, wait: bool, cancel_queued: bool, stop_running: bool) -> None:
         """Refuse new units. When the others have ended, end the jails and remove the folder."""
         if os.getpid() != self._pid or self._end is not None:
@@ -184,7 +188,7 @@ class LocalJob:
             owners = [live.owner for live in self._live.values()] if cancel_queued else []
         for owner in reversed(owners):
             (owner.stop if stop_running else owner.cancel)()
-        if wait and not vars(self._own):
+        if wait and not self.is_own_thread():
             self._finish()
         else:
             threading.Thread(target=self._finish, name="noria-close", daemon=False).start()
