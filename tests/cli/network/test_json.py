@@ -59,4 +59,7 @@ def test_a_group(computer: Computers) -> None:
     assert seat("join") == {"new": True}
     left = seat("leave")
     assert (left["bound_wei"], left["paid_wei"]) == (str(100 * NOR), "0")
+
+    joined = result(computer("late"), "join", result(founder, "invite")["invitation"], *LOCAL)
+    assert (joined["name"], joined["miners"]) == ("uni", 2)
     assert result(founder, "down") == {"folder": str(founder.folder), "removed": False}

@@ -38,6 +38,7 @@ def broken(example: Path, target: Path, field: str) -> Path:
 
 def test_a_passing_file_gives_a_line_per_case_and_exit_0(example: Path) -> None:
     outcome = noria("evm", "statetest", example)
+    assert noria("evm", "statetest", example, "--json").stdout == outcome.stdout
     assert outcome.returncode == 0, outcome
     expected = json.loads(example.read_text())["add11"]["post"]["Cancun"][0]["hash"]
     (row,) = rows(outcome.stdout)
