@@ -109,7 +109,7 @@ def skip(parent: Node, seconds: int) -> None:
 def run_child(parent: str, number: int) -> Iterator[Node]:
     """Start a child and fund the first development account on it."""
     name = f"shop{number}"
-    options = ("--price", "1 gwei", "--rate", str(RATE_MAX), "--no-courier")
+    options = ("--price", "1 gwei", "--rate", str(RATE_MAX), "--no-message-relayer")
     with running(name, command(parent, number, "start", name, *options)) as node:
         chain_id = int(result(node, "eth_chainId"), 16)
         timed_command(parent, "deposit", name, "4000 NOR")

@@ -18,6 +18,9 @@ RENAMED = {
     "--parent": "--node",
     "--wait-seconds": "--wait",
     "--job-workers": "--cores",
+    "--courier": "--message-relayer",
+    "--no-courier": "--no-message-relayer",
+    "--courier-money": "--message-relayer-money",
     ("mine", "--ask"): "--ask-price",
     ("mine", "--chain"): "--network",
     ("price", "--ask"): "--load",
@@ -59,9 +62,10 @@ def test_an_old_flag_is_hidden_and_means_the_same_as_the_new_one() -> None:
             if (key := old if old in RENAMED else (path, old)) in RENAMED:
                 found.add(key)
                 assert RENAMED[key] in flags(command, hidden=False), path
-                value = () if path == "price" else ("7",)
+                value = () if path == "price" or old.endswith("courier") else ("7",)
                 assert parsed(command, old, *value) == parsed(command, RENAMED[key], *value), path
-                assert old == "--ask" or parsed(command, old, *value) != parsed(command), path
+                is_default = old in ("--ask", "--courier")
+                assert is_default or parsed(command, old, *value) != parsed(command), path
     assert found == set(RENAMED)
 
 

@@ -56,7 +56,7 @@ def refutation(tab, scene, axe):
 
 def challenged_child(tab, scene):
     with background(
-        "child", "start", "shop", "--port", "0", "--no-courier", environment=scene.user.environment
+        "child", "start", "shop", "--port", "0", "--no-message-relayer", environment=scene.user.environment
     ):
         created = wait_for("the child", lambda: scene.call("noria_getChild", 1), 120)["createdBlock"]
         wait_for("its finality", lambda: scene.call("noria_overview")["finalHeight"] >= created, 300)

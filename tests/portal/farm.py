@@ -1,4 +1,4 @@
-"""Real operators and couriers on an in-process main chain with the stand-in panel. Time passes in rounds."""
+"""Real operators and relayers on an in-process main chain with the stand-in panel. Time passes in rounds."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -23,8 +23,8 @@ from noria.oracle.hub.calls import publish_call
 from noria.oracle.sources.document import build_source
 from noria.oracle.stand_in import chosen_result
 from noria.oracle.terms import Kind
-from noria.portal.relayer.account import CourierAccount, OperatorAccess
-from noria.portal.relayer.service import Courier
+from noria.portal.relayer.account import OperatorAccess, RelayerAccount
+from noria.portal.relayer.service import MessageRelayer
 from noria.portal.tracking import locate
 from noria.primitives.addresses import create_address
 from noria.primitives.types import NOR
@@ -99,30 +99,30 @@ class Chain:
 
 class Child(Chain):
     def __init__(self, farm, number):
-        self.farm, self.number, self.node, self.courier = farm, number, None, None
+        self.farm, self.number, self.node, self.relayer = farm, number, None, None
         self._running = AsyncExitStack()
 
-    async def start(self, *, courier=True, money=10 * NOR, price=None):
+    async def start(self, *, relayer=True, money=10 * NOR, price=None):
         parent, policy = self.farm.parent, Policy.of(HUB.force_seconds, 0, price, lag_seconds=3_600)
         folder = self.farm.folder / f"child{self.number}"
         config = ChildConfig(child=self.number, folder=folder, key=OPERATOR, policy=policy, clock=parent.now)
         self.node = node = await self._running.enter_async_context(open_child(parent.access, config))
         self._running.callback(asyncio.create_task(node.operator.sequencer.run()).cancel)
         self.access = OperatorAccess(node)
-        self.account = CourierAccount(node, OPERATOR, money)
-        if courier:
+        self.account = RelayerAccount(node, OPERATOR, money)
+        if relayer:
             await self.account.fund(node.sender)
-            self.courier = Courier(node, self.account)
-            self._running.push_async_callback(self.courier.close)
+            self.relayer = MessageRelayer(node, self.account)
+            self._running.push_async_callback(self.relayer.close)
         await settle(node)
 
     async def kill(self):
         """Stop without a last step."""
-        self.node = self.courier = None
+        self.node = self.relayer = None
         await self._running.aclose()
 
     async def wealth(self):
-        """Return the courier's money on both chains."""
+        """Return the message relayer's money on both chains."""
         return sum([await each.balance(self.account.address) for each in (self.access, self.farm.access)])
 
     async def user(self, url=None, key=ALICE):
@@ -187,14 +187,14 @@ class Farm(Chain):
         return child
 
     async def round(self):
-        """Let a second pass, and each node and courier finish one step."""
+        """Let a second pass, and each node and message relayer finish one step."""
         await self.parent.advance(1)
         for child in self.children:
             if child.node is not None:
                 await child.node.follower.settle()
                 await settle(child.node)
-            if child.courier is not None:
-                await asyncio.gather(*await child.courier.step())
+            if child.relayer is not None:
+                await asyncio.gather(*await child.relayer.step())
         if not self.is_silent:
             await self.panel.answer()
 

@@ -1,4 +1,4 @@
-"""A user does the courier's work."""
+"""A user does the message relayer's work."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.childchain.client.shop import PromptFollower
 from tests.childchain.operator.shop import serving
 from tests.contracts.portal.world import HUNGRY, REVERT
 from tests.portal.farm import ALICE, BUDGET, STRANGER, open_farm, page_source
-from tests.portal.test_courier import costly
+from tests.portal.test_relayer import costly
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +24,7 @@ async def farm(tmp_path, monkeypatch):
 
 @pytest.fixture
 async def child(farm):
-    return await farm.child(courier=False)
+    return await farm.child(relayer=False)
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ async def user(child):
 
 
 async def test_the_operator_ignores_a_request(farm, child):
-    """The user relays it, forces the delivery, and is repaid as the courier."""
+    """The user relays it, forces the delivery, and is repaid as the message relayer."""
     asked, user = await child.ask(), await child.user(key=STRANGER)
     await farm.round()
     status = await deliver(user, asked.id)
@@ -68,7 +68,7 @@ async def test_it_resumes_after_each_wait_and_forces_nothing(farm, child, user):
     assert (await deliver(user, asked.id)).is_done
 
 
-async def test_it_lets_the_operators_courier_go_first(farm):
+async def test_it_lets_the_operators_relayer_go_first(farm):
     child = await farm.child()
     asked = await child.ask()
     async with serving(child.node) as rpc:
@@ -113,7 +113,7 @@ async def test_it_repeats_a_callback_of_the_main_chain(farm):
 
 
 async def test_the_sender_earns_a_low_reward_back_and_passes_the_letter_on(farm, child, user):
-    other = await farm.child(courier=False)
+    other = await farm.child(relayer=False)
     up, across = await child.message(farm, 1), await child.message(other, 1)
     assert (await deliver(user, up.id)).is_done
     assert len(await farm.callbacks()) == 1

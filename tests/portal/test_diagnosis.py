@@ -51,7 +51,7 @@ async def farm(tmp_path, monkeypatch, forks):
 
 @pytest.fixture
 async def child(farm):
-    return await farm.child(courier=False)
+    return await farm.child(relayer=False)
 
 
 @pytest.fixture
@@ -179,7 +179,7 @@ async def test_a_collection_that_would_fail_is_not_sent(farm):
 @pytest.mark.slow
 async def test_money_for_a_dead_end_on_another_child_is_refused(farm, child, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    other = await farm.child(courier=False)
+    other = await farm.child(relayer=False)
     inert = await other.create(bytes.fromhex("60015ff3"))
     await farm.round()
     target = (await other.user()).child
@@ -189,23 +189,23 @@ async def test_money_for_a_dead_end_on_another_child_is_refused(farm, child, tmp
 
 @pytest.mark.long
 @pytest.mark.parametrize("forced", [False, True])
-async def test_the_courier_of_a_heavy_answer_resends_it_and_is_repaid(farm, child, url, forced):
+async def test_the_relayer_of_a_heavy_answer_resends_it_and_is_repaid(farm, child, url, forced):
     child.client = await child.install_heavy()
-    asked, courier = await child.ask(), await child.user(url, STRANGER)
+    asked, relayer = await child.ask(), await child.user(url, STRANGER)
     await farm.round()
     with pytest.raises(ChildError, match=r"too much state.*resend.*add --yes"):
-        await deliver(courier, asked.id, forced=forced)
+        await deliver(relayer, asked.id, forced=forced)
     async with RpcAccess(url) as operator:
         for access in (child.access, operator):
             assert (await explained(farm, asked.id, access)).stage == Stage.TOO_MUCH_STATE
         call = calls.deliver_call((await farm.status(asked.id)).letter)
         sizes = [await each.witness_bytes(PORTAL, call, 10**6) for each in (child.access, operator)]
         assert MAX_PROOF_BYTES < min(sizes) <= max(sizes) < 1.02 * min(sizes)
-    with pytest.raises(ChildError, match="Only its courier"):
+    with pytest.raises(ChildError, match="Only its message relayer"):
         await deliver(await child.user(url), asked.id, forced=forced, allow_loss=True)
 
-    courier.ask = lambda question: "Resend it?" in question
-    status = await deliver(courier, asked.id, forced=forced)
+    relayer.ask = lambda question: "Resend it?" in question
+    status = await deliver(relayer, asked.id, forced=forced)
     assert (status.stage, "resent" in status.reason, "no block" in status.cause) == (
         "callback_failed",
         True,
@@ -221,7 +221,7 @@ async def test_the_courier_of_a_heavy_answer_resends_it_and_is_repaid(farm, chil
         "callback left out",
     ]
     with pytest.raises(ChildError, match="make the callback read less"):
-        await deliver(courier, asked.id, forced=forced)
+        await deliver(relayer, asked.id, forced=forced)
     await child.send(call_data("forget()"), to=child.client)
     await farm.round()
     assert (await deliver(await child.user(url), asked.id)).is_done

@@ -1,4 +1,4 @@
-"""The courier and ``noria child deliver`` as real processes, on ``noria dev --oracle``."""
+"""The message relayer and ``noria child deliver`` as real processes, on ``noria dev --oracle``."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.long
 MODEL = f"{Path(__file__).parents[2]}/examples/insurer/damage.py:price"
 
 
-async def test_the_courier_serves_a_budget_and_a_user_the_rest(tmp_path):
+async def test_the_relayer_serves_a_budget_and_a_user_the_rest(tmp_path):
     model = load_source(MODEL)
     (key := tmp_path / "alice").write_text(ALICE.secret.hex())
     key.chmod(0o600)

@@ -13,7 +13,7 @@ from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import SOURCE_FEE_MAX, letter_cost, request_cost
 from noria.portal.status import Action, Stage
 from noria.primitives.amounts import exact_amount
-from tests.contracts.portal.world import ALICE, BUDGET, COURIER, GAS, REFUND, REVERT, World, letter_of
+from tests.contracts.portal.world import ALICE, BUDGET, GAS, REFUND, RELAYER, REVERT, World, letter_of
 from tests.oracle.hub.world import PAGE
 from tests.portal.tracked import Reader, track
 
@@ -100,7 +100,7 @@ def test_requests_of_the_main_chain_end_with_an_error_or_expire(world):
     assert (0, "expired") in steps(track(ignored.id, world))
 
 
-def test_it_says_why_no_courier_relays_a_request(world, child):
+def test_it_says_why_no_relayer_relays_a_request(world, child):
     client, dear = child.install("client"), replace(PAGE, fee=SOURCE_FEE_MAX + 1, owner=ALICE.address)
     for stage, source, budget in [
         (Stage.UNKNOWN_SOURCE, b"\x01" * 32, BUDGET),
@@ -201,7 +201,7 @@ def test_tokens_go_down_and_the_least_reward_pays_for_their_return(world, child)
     fields = track(down.id, world, child).fields()
     assert (fields["kind"], fields["done"], fields["amount"], fields["data"]) == ("tokens", True, "100", None)
     local = child.get(PORTAL, "address", "localToken(address)", token)
-    up = child.send_token(0, bytes.fromhex(local[2:]), 30, to=COURIER.address)
+    up = child.send_token(0, bytes.fromhex(local[2:]), 30, to=RELAYER.address)
     child.bring(up)
     assert place(up.id, world, child) == (Stage.ARRIVED, Action.DELIVER, 0)
     claimed = world.gas_used

@@ -1,11 +1,14 @@
-"""What a request or a letter costs, at the main chain's present prices."""
+"""What a request or a letter costs, at the main chain's present prices.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.portal.calls import FULFILMENT_GAS, courier_allowance, forward_reward, hub_callback_gas
+from noria.bindings.portal.calls import FULFILMENT_GAS, forward_reward, hub_callback_gas, relayer_allowance
 from noria.bindings.portal.letters import MAIN, Letter, LetterKind
 from noria.childchain.hub import views as hub
 from noria.childchain.hub.prices import force_fee
@@ -14,11 +17,11 @@ from noria.oracle.hub.views import read_price
 from noria.primitives.types import GWEI, NOR, Hash32, Wei
 
 SOURCE_FEE_MAX: Final = Wei(NOR // 100)
-"""The courier of an operator relays no request whose source's author charges more."""
+"""The message relayer of an operator relays no request whose source's author charges more."""
 CARRYING_GAS: Final = 250_000
 """Claims a letter and delivers it, without its bytes and its callback."""
 TOKEN_GAS: Final = 350_000
-"""With `CARRYING_GAS`, it covers the claim and all gas that a courier gives a token."""
+"""With `CARRYING_GAS`, it covers the claim and all gas that a message relayer gives a token."""
 _GAS_PER_BYTE: Final = 40
 
 
@@ -36,10 +39,10 @@ async def entry_price(main: ChainAccess, child: int, size: int, base_fee: int) -
 
 
 async def request_cost(main: ChainAccess, source: Hash32, callback_gas: int) -> Wei:
-    """Return the least budget that repays the courier of a child's request. The source must be published."""
+    """Return the least budget that repays the relayer of a child's request. The source must be published."""
     base_fee = (await main.head()).base_fee
     price = await read_price(main, source, FULFILMENT_GAS, base_fee)
-    return Wei(price + courier_allowance(callback_gas, base_fee))
+    return Wei(price + relayer_allowance(callback_gas, base_fee))
 
 
 async def read_budget(main: ChainAccess, source: Hash32, callback_gas: int) -> Budget:
@@ -55,7 +58,7 @@ async def relay_value(main: ChainAccess, source: Hash32) -> Wei:
 
 
 async def letter_cost(main: ChainAccess, letter: Letter) -> Wei:
-    """Return the least reward for which a courier claims and delivers a letter from a child."""
+    """Return the least reward for which a message relayer claims and delivers a letter from a child."""
     base_fee = (await main.head()).base_fee
     size = len(letter.encode())
     gas = (
@@ -69,7 +72,7 @@ def pays_for_gas(gas: int, size: int, base_fee: int, price: int, *, is_repaid: b
     """Return whether a letter of `size` bytes buys a callback's `gas` on a child, at `price` wei per gas.
 
     The operator gets the entry's fee. That always buys the gas of a forced transaction with the same room.
-    With `is_repaid`, its courier also gets the cost of a request.
+    With `is_repaid`, its message relayer also gets the cost of a request.
     """
     room = LETTER_ROOM + size
     repaid = gas * max(GWEI, base_fee) if is_repaid else 0

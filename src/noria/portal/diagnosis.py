@@ -1,6 +1,8 @@
 """Says why a delivery fails, by trying it on the chain's present state.
 
-`Portal` keeps no reason. The trials run hostile code, so they stay out of `locate`, which couriers call.
+`Portal` keeps no reason. The trials run hostile code, so they stay out of `locate`, which relayers call.
+
+A `Letter` is the contracts' name for a cross-chain message.
 """
 
 from __future__ import annotations
@@ -130,7 +132,7 @@ async def release_problem(main: ChainAccess, letter: Letter) -> str | None:
     if not isinstance(outcome, str):
         needed = await main.estimate_gas(ZERO_ADDRESS, PORTAL, calls.deliver_call(letter), 0)
         is_wasteful = needed > calls.deliver_gas_limit(letter)
-        return f"the token needs {needed:,} gas, which no courier pays" if is_wasteful else None
+        return f"the token needs {needed:,} gas, which no message relayer pays" if is_wasteful else None
     if await is_nft(main, token):
         return "the token is an NFT, which can never leave Portal"
     locked = await views.read_locked(main, letter.source, token)

@@ -1,4 +1,7 @@
-"""The place of a request or a letter on its way, and the step that moves it on."""
+"""The place of a request or a letter on its way, and the step that moves it on.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +66,7 @@ class Step:
     event: events.StepEvent
     log: EventLog
     is_copy: bool = False
-    """Whether it concerns an answer that the courier has resent."""
+    """Whether it concerns an answer that the message relayer has resent."""
 
     def __str__(self) -> str:
         match self.event:
@@ -126,7 +129,7 @@ class Status:
         The next transaction, its chain, and enough wei for it; the excess returns. Without an action, `chain`
         is where the request or letter is.
     is_covered
-        False if the operator's courier skips it, because it would lose money or the call would fail.
+        False if the operator's message relayer skips it, because it would lose money or the call would fail.
     message
         The message in the outbox that carries a child's letter.
     until

@@ -1,4 +1,7 @@
-"""The transaction behind each `Action`, for the operator's courier and for ``noria child deliver``."""
+"""The transaction behind each `Action`, for the operator's relayer and for ``noria child deliver``.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

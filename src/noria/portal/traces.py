@@ -1,4 +1,7 @@
-"""Finds the traces of one request or letter in logs: its events, its entry, its message and its batch."""
+"""Finds the traces of one request or letter in logs: its events, its entry, its message and its batch.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 The contracts' state decides each stage. Logs only supply the data, so a node that has removed old blocks
 gives less detail, but no wrong stage.
+
+A `Letter` is the contracts' name for a cross-chain message.
 """
 
 from __future__ import annotations
@@ -171,7 +173,7 @@ class _Search:
         cost = await costs.request_cost(self._main, asked.source, asked.callback_gas)
         if source.terms.fee > costs.SOURCE_FEE_MAX:
             fee, most = map(exact_amount, (source.terms.fee, costs.SOURCE_FEE_MAX))
-            reason = f"the source's fee of {fee} is above the {most} that a courier advances"
+            reason = f"the source's fee of {fee} is above the {most} that a message relayer advances"
             return self._at(Stage.FEE_TOO_HIGH, reason, Action.RELAY, is_covered=False)
         if asked.budget < cost:
             reason = f"its budget of {exact_amount(asked.budget)} is below the cost of {exact_amount(cost)}"
@@ -184,7 +186,9 @@ class _Search:
             return self._at(Stage.INBOX_LONG, reason, Action.RELAY, is_covered=False)
         if (state := await hub.read_child(self._main, child)) is None or state.operator is None:
             return self._at(Stage.NO_OPERATOR, f"child {child} has no operator to relay it", Action.RELAY)
-        return self._at(Stage.NOT_RELAYED, "no courier has relayed it to the main chain yet", Action.RELAY)
+        return self._at(
+            Stage.NOT_RELAYED, "no message relayer has relayed it to the main chain yet", Action.RELAY
+        )
 
     async def _closed(self, child: int, trace: Trace) -> Status:
         if (closed := await trace.find(Closed)) is None:
@@ -253,7 +257,7 @@ class _Search:
         return await self._inbox(letter, forwarded and forwarded[1])
 
     async def _checked(self, letter: Letter, status: Status) -> Status:
-        """Add why a courier leaves a child's letter where it is."""
+        """Add why a message relayer leaves a child's letter where it is."""
         if letter.source == MAIN or status.stage == Stage.OUT_OF_SIGHT:
             return status
         status_if_skipped = replace(status, is_covered=False, stage=Stage.REFUSED)
@@ -269,7 +273,8 @@ class _Search:
         if status.reward >= (cost := await costs.letter_cost(self._main, letter)):
             return status
         reason = (
-            f"its reward of {exact_amount(status.reward)} is below a courier's cost of {exact_amount(cost)}"
+            f"its reward of {exact_amount(status.reward)} is below a message relayer's cost of "
+            f"{exact_amount(cost)}"
         )
         if status.action is None:
             return replace(status, is_covered=False, reason=f"{status.reason}; also, {reason}")

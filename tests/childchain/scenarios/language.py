@@ -81,7 +81,7 @@ class Child:
 
     async def operate(self, verb: str = "start", name: str | None = None, *, commit_seconds: int = 0) -> None:
         options = ("--port", 0, "--price", f"{PRICE} wei", "--commit-seconds", commit_seconds)
-        self.process = self.command(self.operator, verb, *options, "--no-courier", name=name)
+        self.process = self.command(self.operator, verb, *options, "--no-message-relayer", name=name)
         self.url = await self.process.url()
         self.node = await self.world.connect(self.url)
 

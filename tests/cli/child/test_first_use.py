@@ -20,7 +20,7 @@ from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.node.storage.data_dir import save_spec
-from noria.portal.relayer.account import courier_key
+from noria.portal.relayer.account import relayer_key
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
@@ -144,7 +144,7 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
         ChildChain.start("shop", courier_money="2 NOR") as owner,
         ChildChain.connect(owner.url, wallet=wallet, progress=steps.append) as shop,
     ):
-        assert NOR < balance(parent, checksum_address(courier_key(owner._session.key, 1).address)) < 2 * NOR
+        assert NOR < balance(parent, checksum_address(relayer_key(owner._session.key, 1).address)) < 2 * NOR
         shop.deposit("5 NOR")
         shop.wallet.send(owner.wallet.address, "1 NOR")
         assert NOR < owner.wallet.balance() < 1.01 * NOR  # The operator also gets the tip.

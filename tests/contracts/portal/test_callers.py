@@ -10,15 +10,7 @@ from noria.bindings.portal.views import LetterState, LetterStatus
 from noria.execution.accounts import DevAccount
 from noria.execution.system_contracts import PORTAL
 from tests.chain.transfers import authorization_transaction
-from tests.contracts.portal.world import (
-    BUDGET,
-    REVERT,
-    STRANGER,
-    WITHOUT_REPAIRS,
-    World,
-    one,
-    refused,
-)
+from tests.contracts.portal.world import BUDGET, REVERT, STRANGER, WITHOUT_REPAIRS, World, one, refused
 
 pytestmark = pytest.mark.slow
 HAS_CODE = "the callback failed, and the caller has code"
@@ -66,13 +58,13 @@ def test_elsewhere_a_stranger_makes_it_fail_and_anybody_repeats_it(tmp_path, pla
 
 
 def test_a_contract_delivers_only_what_succeeds(world, child, broken):
-    courier = world.install("client")
-    world.behave(courier, accepts_money=True)
+    relayer = world.install("client")
+    world.behave(relayer, accepts_money=True)
     letter = arrived(child, broken)
     with refused(HAS_CODE):
-        world.through(courier, calls.deliver_call(letter))
+        world.through(relayer, calls.deliver_call(letter))
     world.behave(broken)
-    assert one(world.through(courier, calls.deliver_call(letter)), Delivered).success
+    assert one(world.through(relayer, calls.deliver_call(letter)), Delivered).success
 
 
 def test_a_constructor_records_no_failure(world, child, broken):

@@ -17,10 +17,10 @@ from noria.oracle.hub import views as oracle_views
 from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
-    COURIER,
     GAS,
     HUNGRY,
     REFUND,
+    RELAYER,
     REVERT,
     STRANGER,
     letter_of,
@@ -159,14 +159,14 @@ def test_a_false_batch_becomes_final(world, child):
     everything = Tokens(token, 10**29).encode()
     theft = Letter(LetterKind.TOKENS, child.number, MAIN, bytes(32), ALICE.address, THIEF, 0, everything)
     more = replace(theft, data=Tokens(token, 1).encode())
-    speech = replace(theft, kind=LetterKind.MESSAGE, sender=COURIER.address, recipient=client, gas=GAS)
+    speech = replace(theft, kind=LetterKind.MESSAGE, sender=RELAYER.address, recipient=client, gas=GAS)
     child.forge(theft.encode(), more.encode(), speech.encode())
     world.deliver(theft)
     with refused("does not hold this amount"):
         world.deliver(more)
     world.deliver(speech)
     [(source, sender, *_)] = world.callbacks
-    assert (int.from_bytes(source), sender) == (child.number, "0x" + COURIER.address.hex())
+    assert (int.from_bytes(source), sender) == (child.number, "0x" + RELAYER.address.hex())
     leaving = honest.send_token(MAIN, honest.read(views.read_local_token, token), 10**29, to=REFUND)
     honest.bring(leaving)
     world.deliver(leaving)

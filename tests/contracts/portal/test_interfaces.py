@@ -61,7 +61,7 @@ def test_the_interfaces_have_the_types_and_mutability_of_the_contracts():
     assert shapes(vyper) == everywhere | only_main
 
 
-def test_the_library_has_the_couriers_prices():
+def test_the_library_has_the_relayers_prices():
     found = re.findall(r"constant (\w+) = ([\d_]+);", read("interfaces/IPortal.sol"))
     empty = Letter(LetterKind.MESSAGE, 1, 0, bytes(32), ZERO_ADDRESS, ZERO_ADDRESS, 0, b"")
     assert {name: int(value) for name, value in found} == {

@@ -31,10 +31,10 @@ from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
     BURN,
-    COURIER,
     GAS,
     HUNGRY,
     REFUND,
+    RELAYER,
     REVERT,
     STRANGER,
     one,
@@ -95,7 +95,7 @@ def test_a_letter_goes_up_with_its_reward(world, child):
     assert child.bring(letter) == [Arrived(letter.hash, 1, 5)]
     assert world.status(letter) == LetterStatus(LetterState.WAITING, 5)
     # The attempt fails, because the recipient has no code. The value returns.
-    assert gain(world, COURIER, lambda: world.deliver(letter, NOR)) == 5
+    assert gain(world, RELAYER, lambda: world.deliver(letter, NOR)) == 5
     assert (world.status(letter), world.balance(PORTAL)) == (LetterStatus(LetterState.FAILED, 0), 0)
 
 
@@ -150,7 +150,7 @@ def test_a_failed_letter_stays_until_it_succeeds(way, mode):
         chain.deliver(letter)
     chain.behave(client, HUNGRY)
     with refused("the letter was tried"):
-        chain.transact(COURIER, calls.deliver_call(letter, first_only=True))
+        chain.transact(RELAYER, calls.deliver_call(letter, first_only=True))
     assert chain.status(letter).state == LetterState.FAILED
     assert one(chain.deliver(letter), Delivered).success
 
@@ -240,7 +240,7 @@ def test_a_false_child_touches_no_letter_of_another(world, child):
         with refused("has not arrived"):
             world.deliver(forged)
     child.bring(letter)
-    assert gain(world, COURIER, lambda: world.deliver(letter)) == BUDGET
+    assert gain(world, RELAYER, lambda: world.deliver(letter)) == BUDGET
 
 
 def test_a_letter_that_arrives_again_stays_done_and_its_reward_burns(world, child):
@@ -269,7 +269,7 @@ def test_the_main_chain_refuses_what_no_true_child_writes(world, child):
     child.forge(*cases)
     for raw, reason in cases.items():
         with refused(reason):
-            world.transact(COURIER, Portal.encode("deliver", raw), NOR)
+            world.transact(RELAYER, Portal.encode("deliver", raw), NOR)
     assert [Letter.decode(raw) is None for raw in cases] == [False] * 3 + [True] + [False] * 3 + [True] * 2
 
 

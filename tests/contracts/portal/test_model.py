@@ -184,7 +184,7 @@ class History:
             self.call(number, actor, data, budget, model.ask, request)
 
     def relay(self) -> None:
-        """Couriers also invent requests."""
+        """Message relayers also invent requests."""
         if not self.requests:
             return
         changes = [{"input": b"other"}, {"time": self.world.now + 2}, {"chain": self.pick(*TARGETS)}]

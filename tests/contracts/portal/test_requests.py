@@ -18,9 +18,9 @@ from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
     BURN,
-    COURIER,
     GAS,
     REFUND,
+    RELAYER,
     REVERT,
     STRANGER,
     letter_of,
@@ -106,7 +106,7 @@ def test_the_main_chain_expires_only_its_own_requests(world, child):
     assert one(world.transact(STRANGER, calls.expire_call(asked.id)), Closed).expired
     assert world.callbacks[0][2:4] == (b"", b"expired")
     letter = letter_of(world.transact(STRANGER, calls.expire_call(relayed.id)))
-    assert (letter.answer.error, letter.answer.courier) == (b"expired", COURIER.address)
+    assert (letter.answer.error, letter.answer.courier) == (b"expired", RELAYER.address)
     for id in (asked.id, relayed.id, foreign):
         with refused("no such open request"):
             world.transact(STRANGER, calls.expire_call(id))
@@ -137,37 +137,37 @@ def test_a_request_is_relayed_once_and_not_before_its_time(world, child):
     with refused("the budget is below the price"):
         world.relay(child, asked, value=due() - 1)
     assert world.relay(child, asked, value=due()).id == asked.id
-    assert world.read(views.read_relay, asked.id) == Relay(1, COURIER.address)
+    assert world.read(views.read_relay, asked.id) == Relay(1, RELAYER.address)
     world.reply(1)
     with refused("already relayed"):
         world.relay(child, asked, STRANGER)
 
 
 @pytest.mark.parametrize("error", [b"", b"status 404"])
-def test_the_courier_gets_its_cost_and_the_requester_the_rest(world, child, error):
+def test_the_relayer_gets_its_cost_and_the_requester_the_rest(world, child, error):
     asked = child.request(child.install("client"), world.text)
-    before = world.balance(COURIER.address)
+    before = world.balance(RELAYER.address)
     relayed = world.relay(child, asked)
     reward, gas = calls.forward_reward(world.base_fee), world.gas_used * world.base_fee
     events = world.reply(relayed.hub_id, b"\xff" * 1_024, error=error)
     [letter] = [event.letter for event in events]
     cost = (
-        before - gas - reward - world.balance(COURIER.address) + calls.courier_allowance(GAS, world.base_fee)
+        before - gas - reward - world.balance(RELAYER.address) + calls.relayer_allowance(GAS, world.base_fee)
     )
-    assert letter.answer == Answer(b"" if error else b"\xff" * 1_024, error, COURIER.address, cost)
-    # Whoever forwards the answer gains, so a stranger cannot leave that work to the operator's courier.
+    assert letter.answer == Answer(b"" if error else b"\xff" * 1_024, error, RELAYER.address, cost)
+    # Whoever forwards the answer gains, so a stranger cannot leave that work to the operator's relayer.
     assert world.status(letter) == LetterStatus(LetterState.WAITING, reward)
     before = world.balance(STRANGER.address)
     world.deliver(letter, key=STRANGER)
     assert (world.balance(STRANGER.address) > before, world.balance(PORTAL)) == (True, 0)
     closed = one(child.deliver(letter, key=STRANGER), Closed)
     assert closed == Closed(asked.id, cost, BUDGET - cost, False)
-    assert (child.balance(COURIER.address), child.balance(REFUND)) == (10 * NOR + cost, BUDGET - cost)
+    assert (child.balance(RELAYER.address), child.balance(REFUND)) == (10 * NOR + cost, BUDGET - cost)
     assert (child.read(views.read_request, asked.id), child.balance(PORTAL)) == (None, 0)
 
 
 @pytest.mark.parametrize("budget", [0, 5])
-def test_the_courier_gets_at_most_the_budget(world, child, budget):
+def test_the_relayer_gets_at_most_the_budget(world, child, budget):
     client = child.install("client")
     child.request(client, world.source)
     asked = child.request(client, world.source, budget=budget)
@@ -178,7 +178,7 @@ def test_the_courier_gets_at_most_the_budget(world, child, budget):
 def test_a_gift_to_portals_credit_does_not_stop_an_answer(world, child):
     relayed = world.relay(child, child.request(child.install("client"), world.source))
     world.transact(ALICE, oracle_calls.fund_call(PORTAL), NOR, ORACLE_HUB)
-    assert letter_of(world.reply(relayed.hub_id)).answer.cost == calls.courier_allowance(GAS, world.base_fee)
+    assert letter_of(world.reply(relayed.hub_id)).answer.cost == calls.relayer_allowance(GAS, world.base_fee)
 
 
 def test_an_answer_to_an_invented_request_calls_nobody(world, child):

@@ -1,4 +1,4 @@
-"""An answer whose callback fits no block of the child, and the copy that repays its courier."""
+"""An answer whose callback fits no block of the child, and the copy that repays its message relayer."""
 
 from dataclasses import replace
 
@@ -13,8 +13,8 @@ from noria.portal.costs import SOURCE_FEE_MAX, entry_price
 from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
-    COURIER,
     REFUND,
+    RELAYER,
     REVERT,
     STRANGER,
     letter_of,
@@ -32,24 +32,24 @@ def letter(world, child):
     return world.forwarded(child, child.request(child.install("client"), world.source))
 
 
-def resend(world, letter, key=COURIER, value=BUDGET) -> list:
+def resend(world, letter, key=RELAYER, value=BUDGET) -> list:
     return world.transact(key, calls.resend_call(letter), value)
 
 
-def test_a_requester_cannot_take_the_couriers_money_with_a_callback_that_fits_no_block(world, child):
+def test_a_requester_cannot_take_the_relayers_money_with_a_callback_that_fits_no_block(world, child):
     source = world.publish(replace(PAGE, owner=ALICE.address, fee=SOURCE_FEE_MAX))
     reader = child.install_heavy()
     asked = child.request(reader, source)
-    before = world.balance(COURIER.address) + child.balance(COURIER.address)
+    before = world.balance(RELAYER.address) + child.balance(RELAYER.address)
     letter = world.forwarded(child, asked)
     child.commit()
-    raw = child.sign(PORTAL, 0, calls.deliver_call(letter), key=COURIER, gas=calls.deliver_gas_limit(letter))
+    raw = child.sign(PORTAL, 0, calls.deliver_call(letter), key=RELAYER, gas=calls.deliver_gas_limit(letter))
     [(_, reason, *_)] = child.commit(child.draft([raw])).blocks[0].executed.rejected
     assert reason == "too-much-state"
 
     copy = letter_of(resend(world, letter))
     closed = one(child.deliver(copy), Closed)
-    assert world.balance(COURIER.address) + child.balance(COURIER.address) >= before
+    assert world.balance(RELAYER.address) + child.balance(RELAYER.address) >= before
     assert child.balance(REFUND) == BUDGET - closed.cost == BUDGET - letter.answer.cost
     assert child.status(copy).state == LetterState.FAILED
 
@@ -58,19 +58,19 @@ def test_a_requester_cannot_take_the_couriers_money_with_a_callback_that_fits_no
     assert child.get(reader, "uint256", "total()") > 0
 
 
-def test_the_copy_differs_only_in_its_gas_and_costs_the_courier_one_entry(world, child, letter):
+def test_the_copy_differs_only_in_its_gas_and_costs_the_relayer_one_entry(world, child, letter):
     copy = letter.without_callback
     price = world.read(entry_price, 1, len(copy.encode()), world.next.base_fee)
     with refused("below the entry's price"):
         resend(world, letter, value=price - 1)
     price = world.read(entry_price, 1, len(copy.encode()), world.next.base_fee)
-    before = world.balance(COURIER.address)
+    before = world.balance(RELAYER.address)
     assert resend(world, letter) == [Written(copy.id, copy.hash, 1, copy), Forwarded(copy.id, copy.hash, 1)]
-    assert world.balance(COURIER.address) == before - price - world.gas_used * world.base_fee
+    assert world.balance(RELAYER.address) == before - price - world.gas_used * world.base_fee
     assert (world.status(copy), world.balance(PORTAL)) == (LetterStatus(LetterState.DONE, 0), 0)
 
 
-def test_only_the_courier_resends_and_only_once(world, letter):
+def test_only_the_relayer_resends_and_only_once(world, letter):
     for key in (STRANGER, ALICE):
         with refused("only the courier"):
             resend(world, letter, key)

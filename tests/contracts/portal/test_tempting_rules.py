@@ -1,6 +1,6 @@
 """Simpler rules that would lose money. Each test plays the history in which one of them would.
 
-tests/portal/test_courier.py covers a courier that relays from the operator's account.
+tests/portal/test_relayer.py covers a message relayer that relays from the operator's account.
 """
 
 from dataclasses import replace
@@ -17,9 +17,9 @@ from noria.primitives.types import NOR
 from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
-    COURIER,
     GAS,
     REFUND,
+    RELAYER,
     STRANGER,
     letter_of,
     one,
@@ -71,15 +71,15 @@ def test_accept_or_forward_any_letter_from_a_child(world, child):
 
 def test_refund_a_childs_request_that_the_panel_let_expire(world, child):
     asked = child.request(child.install("client"), world.source)
-    before = world.balance(COURIER.address)
+    before = world.balance(RELAYER.address)
     world.relay(child, asked)
     world.outwait_panel()
     letter = letter_of(world.transact(STRANGER, calls.expire_call(asked.id)))
     world.deliver(letter)
-    spent, before = before - world.balance(COURIER.address), child.balance(COURIER.address)
+    spent, before = before - world.balance(RELAYER.address), child.balance(RELAYER.address)
     closed = one(child.deliver(letter, key=STRANGER), Closed)
     assert letter.answer.error == b"expired"
-    assert child.balance(COURIER.address) - before == closed.cost >= spent > 0
+    assert child.balance(RELAYER.address) - before == closed.cost >= spent > 0
     assert child.balance(REFUND) == BUDGET - closed.cost
 
 

@@ -16,13 +16,13 @@ from noria.primitives.types import ZERO_ADDRESS
 from tests.contracts.portal.world import (
     ALICE,
     BUDGET,
-    COURIER,
     DENY,
     GREEDY,
     IDLE,
     ON_TOP,
     REFUND,
     REFUSE,
+    RELAYER,
     SILENT,
     STRANGER,
     TAX,
@@ -152,13 +152,13 @@ def test_a_childs_token_is_a_plain_erc20(child, local):
     send(ALICE, "transfer(address,uint256)", ALICE.address, 100)
     send(ALICE, "transfer(address,uint256)", REFUND, 10)
     send(ALICE, "approve(address,uint256)", STRANGER.address, 7)
-    send(ALICE, "approve(address,uint256)", COURIER.address, 2**256 - 1)
-    for key in (STRANGER, COURIER):
+    send(ALICE, "approve(address,uint256)", RELAYER.address, 2**256 - 1)
+    for key in (STRANGER, RELAYER):
         send(key, take, ALICE.address, REFUND, 5)
     assert (child.tokens(local, ALICE.address), child.tokens(local, REFUND)) == (80, 20)
     allowed = "allowance(address,address)"
     assert [
-        child.get(local, "uint256", allowed, ALICE.address, key.address) for key in (STRANGER, COURIER)
+        child.get(local, "uint256", allowed, ALICE.address, key.address) for key in (STRANGER, RELAYER)
     ] == [
         2,
         2**256 - 1,

@@ -37,7 +37,7 @@ from tests.contracts.compiler import compiled
 from tests.oracle.hub import world as oracle
 from tests.traces import call_trace
 
-OPERATOR, ALICE, COURIER, STRANGER = KEYS[:4]
+OPERATOR, ALICE, RELAYER, STRANGER = KEYS[:4]
 REFUND = b"\x43" * 20
 GAS = 200_000
 BUDGET = NOR // 10
@@ -122,7 +122,7 @@ class Chain:
     def send_token(self, target, token, amount, to=ALICE.address, value=BUDGET) -> Letter:
         return letter_of(self.transact(ALICE, calls.send_token_call(target, token, to, amount), value))
 
-    def deliver(self, letter, value=0, key=COURIER, **fields) -> list:
+    def deliver(self, letter, value=0, key=RELAYER, **fields) -> list:
         return self.transact(key, calls.deliver_call(letter), value, **fields)
 
     def status(self, letter) -> views.LetterStatus:
@@ -155,15 +155,15 @@ class World(Chain, oracle.World):
         return self.hub_events
 
     def start(self, portal=True) -> "Child":
-        """Create a child on which Alice, the courier and the stranger have 10 NOR."""
+        """Create a child on which Alice, the message relayer and the stranger have 10 NOR."""
         [created] = self.send(OPERATOR, hub_calls.create_call(RATE_MAX, portal=portal), hub.BOND)
         child = Child(self, created.child)
-        for key in (ALICE, COURIER, STRANGER):
+        for key in (ALICE, RELAYER, STRANGER):
             child.deposit(to=key.address)
         child.commit()
         return child
 
-    def relay(self, child, asked, key=COURIER, value=NOR):
+    def relay(self, child, asked, key=RELAYER, value=NOR):
         """Return `Relayed`."""
         return one(self.transact(key, calls.relay_call(child.number, asked), value), Relayed)
 

@@ -66,7 +66,7 @@ async def test_publish_prints_one_name_and_a_budget_and_refuses_code_that_cannot
     assert "on a child" in (await world.run("publish", world.source()[0])).stderr
     for fee, is_skipped in (("0.01 NOR", False), ("0.011 NOR", True)):
         told = (await world.run("publish", price, "--fee", fee, "--owner", "0x" + "11" * 20)).stderr
-        assert ("on a child;" in told, "couriers skip" in told) == (True, is_skipped)
+        assert ("on a child;" in told, "message relayers skip" in told) == (True, is_skipped)
     (world.folder / "damage.py").write_text("import ctypes\n" + PRICE)
     assert_one_line_error(await world.run("publish", price), 1, "line 1", "ctypes")
 

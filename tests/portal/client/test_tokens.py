@@ -181,7 +181,7 @@ async def test_a_withdrawal_that_the_operator_drops_is_forced_and_runs_once(alic
         sent = await tokens.withdraw(alice, address, "4", FRIEND)
     [dropped] = child.pending
     assert alice.holdings.committed(dropped.hash).ok
-    assert dropped.value > NOR // 10_000  # The courier's reward
+    assert dropped.value > NOR // 10_000  # The message relayer's reward
     await deliver(alice, sent.id, forced=True)
     assert await on_main(alice, address, FRIEND) == 4 * 10**6
 

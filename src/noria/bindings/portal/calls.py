@@ -21,7 +21,7 @@ CALLBACKS: Final = {
     LetterKind.MESSAGE: "handleMessage(uint256,address,bytes)",
     LetterKind.ANSWER: "handleOracleFulfillment(bytes32,bytes,bytes)",
 }
-_COURIER_GAS: Final = 1_400_000
+_RELAYER_GAS: Final = 1_400_000
 _FORWARD_GAS: Final = 1_000_000
 
 
@@ -69,7 +69,7 @@ def deliver_call(letter: Letter, *, first_only: bool = False) -> bytes:
 
 
 def resend_call(letter: Letter) -> bytes:
-    """As the courier of a forwarded answer, post `letter.without_callback`. Needs the fork ``repairs``.
+    """As the relayer of a forwarded answer, post `letter.without_callback`. Needs the fork ``repairs``.
 
     The value pays the entry, and the rest returns.
     """
@@ -115,6 +115,6 @@ def forward_reward(base_fee: int) -> Wei:
     return Wei(_FORWARD_GAS * max(GWEI, base_fee))
 
 
-def courier_allowance(callback_gas: int, base_fee: int) -> Wei:
+def relayer_allowance(callback_gas: int, base_fee: int) -> Wei:
     """Return what a child's request costs besides the part of the hub's price that does not come back."""
-    return Wei((_COURIER_GAS + callback_gas) * max(GWEI, base_fee))
+    return Wei((_RELAYER_GAS + callback_gas) * max(GWEI, base_fee))

@@ -60,7 +60,7 @@ class Delivered:
 
 @dataclass(frozen=True, slots=True)
 class Relayed:
-    """A courier paid for a child's request on the main chain. The child is the third topic."""
+    """A message relayer paid for a child's request on the main chain. The child is the third topic."""
 
     id: Hash32
     child: int

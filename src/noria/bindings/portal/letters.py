@@ -91,7 +91,11 @@ class Letter:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A request's result. The child pays `courier` the `cost`, but at most the request's budget."""
+    """A request's result. 
+
+    The child pays the message relayer, which the contracts call `courier`, the `cost`, but at most the
+    request's budget.
+    """
 
     answer: bytes
     error: bytes

@@ -101,12 +101,15 @@ class ChildChain:
 
         The wallet pays the `bond`, by default the least that the hub accepts. It stays in the hub until
         ``noria child retire``. `rate` fixes the gas per second of a new child for good: 2 million, the
-        default, to 20 million. On a child with `Portal`, the wallet gives the courier `courier_money` once,
-        and None runs no courier. `port` 0 is any free port. See `connect` for the other parameters.
+        default, to 20 million. On a child with `Portal`, the wallet gives the relayer `courier_money` once,
+        and None runs no message relayer. `port` 0 is any free port. See `connect` for the other parameters.
         """
         options = ["--port", str(port), *([] if bond is None else ["--bond", f"{_wei(bond)} wei"])]
         options += [] if rate is None else ["--rate", str(rate)]
-        options += ["--no-courier" if courier_money is None else f"--courier-money={_wei(courier_money)} wei"]
+        if courier_money is None:
+            options.append("--no-message-relayer")
+        else:
+            options.append(f"--message-relayer-money={_wei(courier_money)} wei")
 
         async def locate(
             stack: AsyncExitStack, access: RpcAccess, key: PrivateKey, report: Report

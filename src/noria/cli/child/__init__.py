@@ -22,7 +22,7 @@ COMMANDS: Final = {
     ),
     "force": Lazy("child.force:force", "Run a payment or a contract call that the operator ignores."),
     "deliver": Lazy(
-        "child.deliver:deliver", "Carry one request or letter to its end, in place of the courier."
+        "child.deliver:deliver", "Carry one request or letter to its end, in place of the message relayer."
     ),
     "collect": Lazy(
         "child.collect:collect", "Have Portal pay a refund or change that its recipient refused."

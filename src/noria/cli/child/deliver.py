@@ -1,4 +1,4 @@
-"""``noria child deliver``: does the courier's work for one request or letter."""
+"""``noria child deliver``: does the message relayer's work for one request or letter."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def deliver(
         ),
     ] = None,
     force: Annotated[
-        bool, typer.Option("--force", help="Do not rely on the operator or its courier.")
+        bool, typer.Option("--force", help="Do not rely on the operator or its message relayer.")
     ] = False,
     wait: Annotated[bool, typer.Option(help="Wait for the panel, the operator and the window.")] = True,
     yes: Annotated[
@@ -66,9 +66,9 @@ def deliver(
     keys: KeyOptions,
     json_output: JsonOption = False,
 ) -> None:
-    """Carry one request or letter to its end, in place of the courier.
+    """Carry one request or letter to its end, in place of the message relayer.
 
-    Your account pays each step and earns what a courier would. The command also repeats a failed callback,
+    Your account pays each step and earns what a relayer would. The command also repeats a failed callback,
     and ends a request that is two days old. If it is interrupted, run it again.
     """
     with bad_argument(ValueError, prefix="ID: "):

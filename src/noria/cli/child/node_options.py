@@ -86,7 +86,20 @@ class Terms:
             show_default="10, or 4 on a local network",
         ),
     ] = None
-    courier: Annotated[bool, typer.Option(help="Carry the child's requests, messages and tokens.")] = True
-    courier_money: Annotated[
-        str, typer.Option(help="What the courier's own account gets, once.", metavar="AMOUNT")
+    relayer: Annotated[
+        bool,
+        typer.Option(
+            "--message-relayer/--no-message-relayer",
+            "--courier/--no-courier",
+            help="Carry the child's requests, messages and tokens.",
+        ),
+    ] = True
+    relayer_money: Annotated[
+        str,
+        typer.Option(
+            "--message-relayer-money",
+            "--courier-money",
+            help="What the message relayer's own account gets, once.",
+            metavar="AMOUNT",
+        ),
     ] = "10 NOR"

@@ -24,12 +24,12 @@ from noria.childchain.client.progress import Step, print_step
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
-from noria.cli.child.courier import hire
 from noria.cli.child.node_options import FIRST_PORT, Serving
+from noria.cli.child.relayer import hire
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
 from noria.operate.version import client_version
-from noria.portal.relayer.service import Courier
+from noria.portal.relayer.service import MessageRelayer
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.concurrency.background import race
@@ -115,13 +115,13 @@ async def serve(
     child: KnownChild,
     config: ChildConfig,
     serving: Serving,
-    courier_money: int | None = None,
+    relayer_money: int | None = None,
 ) -> None:
-    """Run a node and its RPC server until a signal arrives. With `courier_money`, also run the courier."""
+    """Run a node and its RPC server until a signal arrives. With `relayer_money`, also run the relayer."""
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     async with open_child(access, config, print_line) as node:
-        courier = await hire(node, courier_money)
+        relayer = await hire(node, relayer_money)
         server = await _listen(node, child, serving)
         try:
             if node.operator is not None:
@@ -130,8 +130,8 @@ async def serve(
                 loop.add_signal_handler(number, stop.set)
             gc.freeze()  # Otherwise each full collection under load walks all imported modules.
             gc.set_threshold(COLLECTION_OBJECTS)
-            _announce(node, child, server, access.url, serving, courier)
-            await (node.run(stop) if courier is None else race(node.run(stop), courier.run()))
+            _announce(node, child, server, access.url, serving, relayer)
+            await (node.run(stop) if relayer is None else race(node.run(stop), relayer.run()))
         finally:
             # Let a second Ctrl-C interrupt the graceful shutdown.
             for number in _SIGNALS:
@@ -189,7 +189,7 @@ def _announce(
     server: RpcServer,
     parent: str,
     serving: Serving,
-    courier: Courier | None,
+    relayer: MessageRelayer | None,
 ) -> None:
     account = node.replica.history.operator
     chain_id = node.chain.engine.chain_id
@@ -205,7 +205,7 @@ def _announce(
         "Operator": operator or "none",
         "Bond": node.state and format_amount(node.state.bond),
         "Price": node.operator and f"{format_amount(node.operator.price, 'gwei')} per gas",
-        "Courier": courier and checksum_address(courier.address),
+        "Relayer": relayer and checksum_address(relayer.address),
         "Head": f"block {node.chain.head.number}",
         "Storage": node.config.folder,
     }

@@ -36,9 +36,9 @@ from noria.childchain.operator.creation import create_child, created_child, crea
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
-from noria.cli.child.courier import dismiss
 from noria.cli.child.node_options import Serving, Terms
 from noria.cli.child.node_process import WaitPrinter, flush, folder_of, print_line, serve, state_of
+from noria.cli.child.relayer import dismiss
 from noria.cli.shared.node_access import amount_option, connected
 from noria.client.providers.node_url import InvalidUrl
 from noria.client.providers.rpc_access import RpcAccess
@@ -69,7 +69,7 @@ async def start(
     is_new: bool,
 ) -> None:
     """Create a child unless it exists, and operate it."""
-    courier_money = _courier_money(terms)
+    relayer_money = _relayer_money(terms)
     async with connected(parent, pays=True, child=reference) as access:
         child = lookup_child(access.genesis_root, reference)
         record = child_folder(access.genesis_root, 0).with_name("creations") / f"{reference}.json"
@@ -113,14 +113,14 @@ async def start(
                 f"warning: the rate stays {limits.rate:,} gas per second; --rate applies to a new child"
             )
         policy = await _policy(access, terms, limits)
-        await serve(access, child, _operator_config(child, data_dir, key, policy), serving, courier_money)
+        await serve(access, child, _operator_config(child, data_dir, key, policy), serving, relayer_money)
 
 
 async def take(
     reference: str, parent: str | None, key: PrivateKey, data_dir: Path | None, terms: Terms, serving: Serving
 ) -> None:
     """Become a child's operator, and operate it."""
-    courier_money = _courier_money(terms)
+    relayer_money = _relayer_money(terms)
     async with connected(parent, pays=True, child=reference) as access:
         child = find_child(access.genesis_root, reference)
         policy = await _policy(access, terms, await read_limits(access, child.number))
@@ -138,7 +138,7 @@ async def take(
                     await take_over(follower, sender, bond, WaitPrinter())
                 finally:
                     await follower.close()
-        await serve(access, child, config, serving, courier_money)
+        await serve(access, child, config, serving, relayer_money)
 
 
 async def follow(
@@ -232,8 +232,8 @@ async def _rate(access: RpcAccess, rate: int | None) -> int | None:
     return None
 
 
-def _courier_money(terms: Terms) -> int | None:
-    return amount_option(terms.courier_money, "--courier-money") if terms.courier else None
+def _relayer_money(terms: Terms) -> int | None:
+    return amount_option(terms.relayer_money, "--message-relayer-money") if terms.relayer else None
 
 
 def _bond(terms: Terms, least: int) -> int:

@@ -81,8 +81,8 @@ def publish(
         note("it allows for twice today's price; the panel's fee doubles with every 32 open requests")
         if source.terms.fee > SOURCE_FEE_MAX:
             note(
-                f"couriers skip a source whose fee is above {exact_amount(SOURCE_FEE_MAX)}: on a child, "
-                "each request waits for `noria child deliver`"
+                f"message relayers skip a source whose fee is above {exact_amount(SOURCE_FEE_MAX)}: "
+                "on a child, each request waits for `noria child deliver`"
             )
     budgets = budget and {"main": str(budget.main), "child": str(budget.child)}
     show(json_output, f"0x{source.name.hex()}", source=source.name, title=source.title, budget=budgets)

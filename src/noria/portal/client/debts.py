@@ -1,4 +1,7 @@
-"""Collects the refunds and the change that `Portal` keeps because their recipient refused them."""
+"""Collects the refunds and the change that `Portal` keeps because their recipient refused them.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

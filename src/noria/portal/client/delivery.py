@@ -1,6 +1,8 @@
 """Carries one request or letter with a user's own money. Each step follows from the chains, so it can resume.
 
 Only committed blocks count. The operator's word decides nothing but how long to wait.
+
+A `Letter` is the contracts' name for a cross-chain message.
 """
 
 from __future__ import annotations
@@ -71,11 +73,11 @@ async def deliver(
     gas
         The gas limit for repeating a callback, or for a token on the main chain. The default is an estimate.
     forced
-        Never contact the operator, and do not wait for its courier.
+        Never contact the operator, and do not wait for its message relayer.
     wait
         If False, return at the first wait that needs another party.
     allow_loss
-        Also pay more than `UNREPAID_MAX_WEI` for a step that a courier skips, resend an answer whose
+        Also pay more than `UNREPAID_MAX_WEI` for a step that a message relayer skips, resend an answer whose
         callback uses too much state, and give up what `take` leaves, all without a question.
     take
         An amount such as ``"12.4"``. If the whole of the account's tokens cannot be released, take so many,
@@ -125,7 +127,7 @@ class _Delivery:
         self._deadlines: dict[object, int] = {}
         self.status: Status | None = None
         self.is_patient = True
-        """Whether the operator's courier may still take the next step first."""
+        """Whether the operator's message relayer may still take the next step first."""
 
     async def advance(self, follower: Follower) -> Status | Wait | None:
         session = self._session
@@ -148,7 +150,7 @@ class _Delivery:
         if status.stage is Stage.OUT_OF_SIGHT:
             return self._within("sight", 60, "searching", status.reason) or self._fail(status.reason)
         if status.message is not None:
-            outcome = self._courier_first(status) or await advance_claim(
+            outcome = self._relayer_first(status) or await advance_claim(
                 session, follower, status.message.index
             )
             return outcome if isinstance(outcome, Wait) else None
@@ -163,7 +165,7 @@ class _Delivery:
             if not status.is_covered or status.stage is Stage.NO_PANEL:
                 self._fail(status.reason)
             return Wait("waiting for the answer", status.reason)
-        return self._courier_first(status) or await self._on_main(status)
+        return self._relayer_first(status) or await self._on_main(status)
 
     async def explained(self, status: Status) -> Status:
         """Add what a trial shows on the main chain, or in the child's committed state."""
@@ -196,7 +198,7 @@ class _Delivery:
         session = self._session
         offer = (
             f"For about {exact_amount(await resend_price(session.access, letter))}, you can resend the "
-            "answer without its callback, which closes the request and repays you as its courier"
+            "answer without its callback, which closes the request and repays you as its message relayer"
         )
         if not self._allow_loss and not session.agrees(f"{problem}. {offer}. Resend it?"):
             self._fail(f"{problem}. {offer}: add --yes")
@@ -206,9 +208,10 @@ class _Delivery:
         self._deadlines.clear()
         self._too_heavy.discard(Action.DELIVER)
 
-    async def _other_ways(self, letter: Letter, courier: Address) -> str:
+    async def _other_ways(self, letter: Letter, relayer: Address) -> str:
         if await has_repairs(self._session.access, letter.target):
-            way = f"Only its courier, {checksum_address(courier)}, can resend the answer without the callback"
+            way = (f"Only its message relayer, {checksum_address(relayer)}, can resend the answer "
+"without the callback")
         else:
             way = f"Resending the answer without its callback needs {UPGRADE}"
         if Action.EXPIRE in self._too_heavy:
@@ -300,7 +303,7 @@ class _Delivery:
         if self._is_forcing or session.history.operator is None or session.holdings.waiting():
             return await self._force(status)
         if status.action not in self._deadlines:
-            if wait := self._courier_first(status):
+            if wait := self._relayer_first(status):
                 return wait
             try:
                 await self._send_to_operator(status)
@@ -350,14 +353,16 @@ class _Delivery:
             gas = await _gas(child, self._session.key.address, status, MAIN, self._gas)
         return min(gas, forcing.MAX_GAS)
 
-    def _courier_first(self, status: Status) -> Wait | None:
-        """Let the operator's courier act, until it misses one step. A race would cost the loser gas."""
+    def _relayer_first(self, status: Status) -> Wait | None:
+        """Let the operator's relayer act, until it misses one step. A race would cost the loser gas."""
         session = self._session
         is_its_work = status.is_covered and status.action not in (None, Action.FINALIZE, Action.RETRY)
         if not self.is_patient or not is_its_work or (status.expires and session.now() >= status.expires):
             return None
         seconds = OPERATOR_FIRST_SECONDS + 2 * session.history.terms.block_seconds
-        wait = self._within(("courier", status.action), seconds, "waiting for the courier", status.reason)
+        wait = self._within(
+            ("relayer", status.action), seconds, "waiting for the message relayer", status.reason
+        )
         self.is_patient = wait is not None and session.history.operator is not None
         return wait if self.is_patient else None
 

@@ -1,4 +1,7 @@
-"""Leaving a child with an account's tokens as well as its money. It stores nothing, and needs no operator."""
+"""Leaving a child with an account's tokens as well as its money. It stores nothing, and needs no operator.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

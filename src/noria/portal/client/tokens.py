@@ -1,4 +1,7 @@
-"""Starts a transfer of tokens between the main chain and a child. `delivery.deliver` completes it."""
+"""Starts a transfer of tokens between the main chain and a child. `delivery.deliver` completes it.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The courier that an operator's node runs (docs/operate/child-operating.md)."""
+"""The message relayer that an operator's node runs (docs/operate/child-operating.md)."""

@@ -1,4 +1,4 @@
-"""The courier's money. It spends on the main chain and earns on the child.
+"""The message relayer's money. It spends on the main chain and earns on the child.
 
 The account is not the operator's: a source's fee would otherwise drain the money that defends the bond.
 """
@@ -36,8 +36,8 @@ WITHDRAWAL_MIN_WEI: Final = NOR // 20
 _log = structlog.get_logger(__name__)
 
 
-def courier_key(operator: PrivateKey, child: int) -> PrivateKey:
-    """Derive the key of a child's courier. It does not reveal the operator's."""
+def relayer_key(operator: PrivateKey, child: int) -> PrivateKey:
+    """Derive the key of a child's message relayer. It does not reveal the operator's."""
     return PrivateKey(keccak256(b"noria/courier/1" + operator.secret + child.to_bytes(32)))
 
 
@@ -70,11 +70,11 @@ class _Thrifty:
         return min(await self._access.tip(), max(GWEI - base_fee, base_fee // 50))
 
 
-class CourierAccount:
-    """The courier's account on both chains. `money` is in wei, and `main` and `child` send from it."""
+class RelayerAccount:
+    """The relayer's account on both chains. `money` is in wei, and `main` and `child` send from it."""
 
     def __init__(self, node: ChildNode, operator: PrivateKey, money: int = MONEY_WEI) -> None:
-        key = courier_key(operator, node.replica.child)
+        key = relayer_key(operator, node.replica.child)
         self.address = key.address
         self.child_access = OperatorAccess(node)
         self.main = parent_sender(cast(ParentAccess, _Thrifty(node.replica.access)), key)

@@ -1,7 +1,7 @@
-"""The requests that the courier has paid for and that no delivery has repaid yet.
+"""The requests that the message relayer has paid for and that no delivery has repaid yet.
 
 Without the fork ``repairs``, a requester can keep the repayment with a callback that fits no block, and earn
-the fee of its own source. Addresses are free, so the courier can only limit what it risks.
+the fee of its own source. Addresses are free, so the message relayer can only limit what it risks.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ REFUSALS_MAX: Final = 10
 
 
 class Advances:
-    """Counts since the courier's start. Times are Unix seconds.
+    """Counts since the message relayer's start. Times are Unix seconds.
 
     Attributes
     ----------

@@ -1,4 +1,7 @@
-"""Gets a courier repaid for an answer whose callback fits no block of the child (docs/protocol/portal.md)."""
+"""Gets a relayer repaid for an answer whose callback fits no block of the child (docs/protocol/portal.md).
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +16,13 @@ from noria.portal.costs import entry_price
 from noria.primitives.types import Address, Wei
 
 
-async def can_resend(main: ChainAccess, letter: Letter, courier: Address) -> bool:
-    """Return whether `courier` can resend a letter that has reached its child.
+async def can_resend(main: ChainAccess, letter: Letter, relayer: Address) -> bool:
+    """Return whether `relayer` can resend a letter that has reached its child.
 
-    The letter must answer a request that `courier` has relayed, must not have been resent, and the main chain
+    The letter must answer a request that `relayer` has relayed, must not have been resent, and the main chain
     must have the fork ``repairs``.
     """
-    if letter.answer is None or letter.answer.courier != courier:
+    if letter.answer is None or letter.answer.courier != relayer:
         return False
     copy = await views.read_status(main, MAIN, letter.without_callback.hash)
     return copy.state == LetterState.UNKNOWN and await views.has_repairs(main, letter.target)
@@ -35,7 +38,7 @@ async def resend(
 ) -> None:
     """Post `letter.without_callback` to the child, and wait for the main chain's block.
 
-    Delivering that copy closes the request and repays the courier. `locate` follows it from now on.
+    Delivering that copy closes the request and repays the message relayer. `locate` follows it from now on.
 
     Raises
     ------

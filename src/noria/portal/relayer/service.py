@@ -1,4 +1,7 @@
-"""The courier's loop. It stores nothing: after a crash or a reorganisation, a lost step is due again."""
+"""The relayer's loop. It stores nothing: after a crash or a reorganisation, a lost step is due again.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +17,10 @@ import structlog
 from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFunds, TooMuchState
 from noria.bindings.portal.calls import (
     EXPIRY_SECONDS,
-    courier_allowance,
     deliver_call,
     deliver_gas_limit,
     forward_reward,
+    relayer_allowance,
 )
 from noria.bindings.portal.events import Asked, Forwarded, Relayed, Written, decode_event, topic_of
 from noria.bindings.portal.letters import MAIN, Letter
@@ -31,7 +34,7 @@ from noria.childchain.operator.committer import INCLUSION_SECONDS
 from noria.execution.system_contracts import CHAIN_HUB, PORTAL
 from noria.oracle.hub.views import read_source
 from noria.portal import costs
-from noria.portal.relayer.account import CourierAccount
+from noria.portal.relayer.account import RelayerAccount
 from noria.portal.relayer.advances import Advances
 from noria.portal.relayer.resending import can_resend, resend, resend_price
 from noria.portal.relayer.watching import Watch
@@ -52,7 +55,7 @@ PAUSE_SECONDS_MAX: Final = 60.0
 """Between two looks at something that pays. The pause is an eighth of the time without progress."""
 CHORE_SECONDS: Final = 2.0
 LAST_RELAY_SECONDS: Final = EXPIRY_SECONDS - 6 * 3_600
-"""The answer to an older request could lose against ``expire``, which repays no courier."""
+"""The answer to an older request could lose against ``expire``, which repays no message relayer."""
 RESERVE_FORWARDS: Final = 50
 """Relays leave the money for so many other steps, such as claiming the earnings, and for all resends."""
 BURNT_GAS: Final = 200_000
@@ -62,10 +65,10 @@ WARNING_SECONDS: Final = 600
 _log = structlog.get_logger(__name__)
 
 
-class Courier:
+class MessageRelayer:
     """Carries the requests and letters of an operator's child. Await `run`, or call `step` and `close`."""
 
-    def __init__(self, node: ChildNode, account: CourierAccount) -> None:
+    def __init__(self, node: ChildNode, account: RelayerAccount) -> None:
         self._node = node
         self._account = account
         self._replica = node.replica
@@ -131,7 +134,7 @@ class Courier:
         return local + self._ahead_seconds
 
     async def _attempt(self, work: Coroutine[Any, Any, object]) -> None:
-        """No failure of the courier may stop the node, which defends the bond."""
+        """No failure of the message relayer may stop the node, which defends the bond."""
         try:
             await work
         except Exception as error:
@@ -158,7 +161,7 @@ class Courier:
                 lane = (Lane.MOVING, Lane.NEW)[side] if is_new else Lane.OLD
                 # History is due at once, newest first.
                 due = now if is_new else head.number - log.block_number
-                if isinstance(event, Asked) and event.budget < courier_allowance(0, 0):
+                if isinstance(event, Asked) and event.budget < relayer_allowance(0, 0):
                     lane, due = Lane.OLD, now + self._lifetime  # Unless somebody else relays it.
                 self._queue.note(Item(log.topics[1], lane, now, *blocks), due)
 
@@ -189,7 +192,7 @@ class Courier:
                 else:
                     lane = item.lane
         except CallReverted:
-            pass  # Another courier was faster, or a token refuses. Nothing was sent.
+            pass  # Another message relayer was faster, or a token refuses. Nothing was sent.
         except TooMuchState:
             # A trial costs the sender nothing. Only a repayment is worth another.
             is_over = status is None or not self._repayment(status)
@@ -212,7 +215,7 @@ class Courier:
                 self._advances.open.discard(item.id)
 
     def _is_over(self, status: Status) -> bool:
-        """Return whether the rest is up to the recipient, or to the courier of another child."""
+        """Return whether the rest is up to the recipient, or to the message relayer of another child."""
         return status.is_done or status.action is Action.RETRY or status.chain not in self._chains
 
     async def _pays(self, status: Status) -> bool:
@@ -245,11 +248,11 @@ class Courier:
         return False
 
     def _is_own(self, letter: Letter) -> bool:
-        """Return whether a letter answers a request that this courier has relayed."""
+        """Return whether a letter answers a request that this message relayer has relayed."""
         return letter.answer is not None and letter.answer.courier == self.address
 
     def _repayment(self, status: Status) -> int:
-        """Return what the delivery of an answer pays this courier."""
+        """Return what the delivery of an answer pays this message relayer."""
         letter = status.letter
         if status.request and letter and letter.answer and self._is_own(letter):
             return min(letter.answer.cost, status.request.budget)
@@ -293,7 +296,7 @@ class Courier:
         await sender.send_call(PORTAL, data, value, gas=gas, timeout_seconds=INCLUSION_SECONDS)
 
     async def _resend(self, status: Status) -> bool:
-        """Resend a letter that the child has refused, if that repays the courier. Return whether it did."""
+        """Resend a letter that the child has refused, if that repays the relayer. Return whether it did."""
         letter = status.letter
         if letter is None or not self._is_own(letter):
             return False
@@ -307,7 +310,7 @@ class Courier:
         return True
 
     async def _repeat_if_resent(self, status: Status) -> None:
-        """Give a callback the attempt that another courier has taken from it by resending its answer."""
+        """Give a callback the attempt that another relayer has taken from it by resending its answer."""
         letter = status.letter
         ordered = status.request.callback_gas if status.request else 0
         if letter is None or letter.gas >= ordered or self._is_own(letter):
@@ -333,7 +336,7 @@ class Courier:
         return False
 
     async def _relay(self, status: Status, request: Asked) -> None:
-        # The hub's price can double before the block. The courier never pays more than the child can repay.
+        # The hub's price can double before the block. The relayer never pays more than the child can repay.
         account = self._account
         value = min(status.value, request.budget)
         # Other workers must count the request before this one waits.
@@ -343,7 +346,7 @@ class Courier:
         if await self._main.balance(account.address) < self._relaying_wei + value + reserve:
             self._advances.open.discard(request.id)
             raise InsufficientFunds(
-                "the courier cannot pay for more requests until its earnings arrive: send money to "
+                "the message relayer cannot pay for more requests until its earnings arrive: send money to "
                 f"{checksum_address(account.address)} on the main chain"
             )
         self._relaying_wei += value

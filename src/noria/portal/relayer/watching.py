@@ -1,4 +1,7 @@
-"""Follows the logs that name requests and letters on one chain, across reorganisations."""
+"""Follows the logs that name requests and letters on one chain, across reorganisations.
+
+A `Letter` is the contracts' name for a cross-chain message.
+"""
 
 from __future__ import annotations
 

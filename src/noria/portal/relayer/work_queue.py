@@ -1,6 +1,8 @@
-"""When the courier next looks at each request and letter.
+"""When the message relayer next looks at each request and letter.
 
 The queue is a temporary file, so a flood does not affect memory. Each start rebuilds it from the logs.
+
+A `Letter` is the contracts' name for a cross-chain message.
 """
 
 from __future__ import annotations

@@ -34,7 +34,8 @@ export function letters() {
 export function letter(id) {
   const unknown =
     "This node finds no request or letter with this id in its recent blocks. One from a child appears on the main " +
-    "chain only when a courier has carried it there. “noria oracle request” searches further back, and on children.";
+    "chain only when a message relayer has carried it there. “noria oracle request” searches further " +
+    "back, and on children.";
   return {
     title: `Request or letter ${BigInt(id) >> 128n ? short(id) : count(id)}`,
     subject: () => required(unknown, "noria_letter", id),

@@ -1,4 +1,4 @@
-"""The operator's courier, with the real contracts and the real node."""
+"""The operator's message relayer, with the real contracts and the real node."""
 
 from dataclasses import replace
 
@@ -9,11 +9,11 @@ from noria.bindings.portal import calls
 from noria.bindings.portal.views import read_local_token
 from noria.childchain.client.names import KnownChild
 from noria.childchain.hub.calls import deposit_call
-from noria.cli.child.courier import dismiss
+from noria.cli.child.relayer import dismiss
 from noria.execution.system_contracts import PORTAL
 from noria.portal.costs import letter_cost, request_cost
 from noria.portal.relayer import service
-from noria.portal.relayer.account import CourierAccount
+from noria.portal.relayer.account import RelayerAccount
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.contracts.portal.world import BURN, REVERT
@@ -34,7 +34,7 @@ async def child(farm):
 
 
 async def sent(farm, child):
-    """Return the number of the courier's transactions on the main chain."""
+    """Return the number of the message relayer's transactions on the main chain."""
     return await farm.access.nonce(child.account.address)
 
 
@@ -43,7 +43,7 @@ def costly(fee):
 
 
 @pytest.mark.parametrize("gas", [0, GAS])
-async def test_the_least_budget_gets_an_answer_and_repays_the_courier(farm, child, gas):
+async def test_the_least_budget_gets_an_answer_and_repays_the_relayer(farm, child, gas):
     wealth, tips = await child.wealth(), await child.access.balance(OPERATOR.address)
     asked = await child.ask(await request_cost(farm.access, RAIN.name, gas), gas=gas)
     await farm.until(asked.id, "done" if gas else "callback_failed")
@@ -60,7 +60,7 @@ async def test_it_is_funded_once(farm, child):
     assert await child.wealth() < 10 * NOR
 
 
-async def test_a_retiring_operator_hears_of_money_that_the_courier_cannot_withdraw(
+async def test_a_retiring_operator_hears_of_money_that_the_relayer_cannot_withdraw(
     farm, child, tmp_path, capsys
 ):
     await farm.rounds()
@@ -69,19 +69,19 @@ async def test_a_retiring_operator_hears_of_money_that_the_courier_cannot_withdr
     await child.account.main.send_call(STRANGER.address, b"", balance - 2 * fee, gas=21_000)
     known = KnownChild(farm.access.genesis_root, child.number, "farm", None)
     assert not await dismiss(farm.access, known, OPERATOR, tmp_path / "retired")
-    assert "1 NOR of the courier's money stays" in capsys.readouterr().err
+    assert "1 NOR of the message relayer's money stays" in capsys.readouterr().err
 
 
 async def test_it_is_not_funded_with_the_gas_for_proofs(farm):
-    child, balance = await farm.child(courier=False), await farm.access.balance(OPERATOR.address)
+    child, balance = await farm.child(relayer=False), await farm.access.balance(OPERATOR.address)
     with capture_logs() as logs:
-        await CourierAccount(child.node, OPERATOR, balance - NOR // 100).fund(child.node.sender)
+        await RelayerAccount(child.node, OPERATOR, balance - NOR // 100).fund(child.node.sender)
     assert [each["event"] for each in logs] == ["courier_not_funded"]
     assert await farm.access.balance(OPERATOR.address) == balance
 
 
 async def test_relay_from_the_operators_account(farm):
-    """Fees empty only the courier, which finishes its work and relays again once it has money."""
+    """Fees empty only the message relayer, which finishes its work and relays again once it has money."""
     child = await farm.child(money=NOR // 11)
     await farm.publish(dear := costly("0.011 NOR"))
     await farm.publish(cheap := costly("0.01 NOR"))
@@ -101,10 +101,10 @@ async def test_relay_from_the_operators_account(farm):
 
 
 async def test_the_budget_is_too_low(farm, child):
-    """The courier skips the request. If the requester relays it, it cannot hide the answer or profit."""
+    """The relayer skips the request. If the requester relays it, it cannot hide the answer or profit."""
     before, wealth = await sent(farm, child), await child.wealth()
     asked = await child.ask(1)
-    short = await child.ask(calls.courier_allowance(GAS, 0))
+    short = await child.ask(calls.relayer_allowance(GAS, 0))
     await farm.rounds()
     assert await sent(farm, child) == before
     await farm.send(calls.relay_call(1, asked), NOR, key=STRANGER)
@@ -114,7 +114,7 @@ async def test_the_budget_is_too_low(farm, child):
 
 
 async def test_it_does_not_relay_what_could_expire_first(farm):
-    child = await farm.child(courier=False)
+    child = await farm.child(relayer=False)
     old = await child.ask()
     await farm.rounds(2)
     await farm.parent.advance(service.LAST_RELAY_SECONDS)
@@ -154,7 +154,7 @@ async def test_it_expires_what_the_panel_ignores(farm, child):
 
 
 @pytest.mark.parametrize("stage", ["not_relayed", "with_panel", "not_forwarded", "in_inbox"])
-async def test_a_killed_courier_continues_and_pays_nothing_twice(farm, child, stage):
+async def test_a_killed_relayer_continues_and_pays_nothing_twice(farm, child, stage):
     before, asked = await sent(farm, child), await child.ask()
     farm.is_silent = stage == "with_panel"
     await farm.until(asked.id, stage)
@@ -166,11 +166,11 @@ async def test_a_killed_courier_continues_and_pays_nothing_twice(farm, child, st
 
 
 async def test_the_operator_replaces_the_requests_block(farm, child):
-    """The courier loses the first relay, forwards nothing for it, and serves the new id."""
+    """The message relayer loses the first relay, forwards nothing for it, and serves the new id."""
     before, old = await sent(farm, child), await child.ask()
     await farm.parent.advance(1)
     child.node.replica.history.head = await farm.access.head()
-    for task in await child.courier.step():
+    for task in await child.relayer.step():
         await task
     assert (await farm.status(old.id)).stage == "with_panel"
     await farm.parent.advance(3_700)
@@ -206,7 +206,7 @@ async def test_a_flood_of_worthless_requests_delays_no_other(farm, child, monkey
         await child.ask(BUDGET, unknown)
     await child.kill()
     await child.start()
-    await child.courier.step()
+    await child.relayer.step()
     before = await sent(farm, child)
     assert await farm.until((await child.ask()).id) <= 6
     assert await sent(farm, child) == before + 2
@@ -224,7 +224,7 @@ async def test_it_tries_an_arriving_letter_once(farm, child):
 
 
 async def test_a_reward_is_too_low(farm, child):
-    """The courier claims only the letter that pays, and gains even if its callback burns all gas."""
+    """The message relayer claims only the letter that pays, and gains even if its callback burns all gas."""
     await farm.behave(BURN)
     cheap = await child.message(farm, 1)
     paying = await child.message(farm, await letter_cost(farm.access, cheap.letter))
@@ -235,7 +235,7 @@ async def test_a_reward_is_too_low(farm, child):
     assert await child.wealth() > wealth
 
 
-async def test_two_couriers_carry_a_message_between_children(farm, child):
+async def test_two_relayers_carry_a_message_between_children(farm, child):
     other = await farm.child()
     written = await child.message(other)
     await farm.pass_window()
@@ -296,7 +296,7 @@ async def test_a_token_that_passes_the_trial_and_burns_all_gas_does_so_once(farm
     assert await sent(farm, child) == before + 2
 
 
-async def test_earnings_return_to_the_main_chain_and_tips_to_the_courier(farm, child):
+async def test_earnings_return_to_the_main_chain_and_tips_to_the_relayer(farm, child):
     address, operator = child.account.address, OPERATOR.address
     await child.send(b"", 2 * NOR, address)
     await farm.pass_window()

@@ -1,4 +1,4 @@
-"""What the courier does about callbacks that fit no block, or that the operator's price makes too dear."""
+"""What the relayer does about callbacks that fit no block, or that the operator's price makes too dear."""
 
 import pytest
 from structlog.testing import capture_logs
@@ -53,7 +53,7 @@ async def until_resent(farm, id):
         if (await farm.status(id)).letter.gas == 0:
             return
         await farm.round()
-    raise AssertionError("the courier has not resent it")
+    raise AssertionError("the message relayer has not resent it")
 
 
 async def test_it_resends_an_answer_that_fits_no_block_and_is_repaid(farm, child, heavy):
@@ -72,7 +72,7 @@ async def test_it_resends_an_answer_that_fits_no_block_and_is_repaid(farm, child
 
 
 @pytest.mark.parametrize("moment", ["before", "after"])
-async def test_a_killed_courier_resends_once(farm, child, heavy, moment):
+async def test_a_killed_relayer_resends_once(farm, child, heavy, moment):
     before, asked = await sent(farm, child), await child.ask(client=heavy)
     await (farm.until(asked.id, "in_inbox") if moment == "before" else until_resent(farm, asked.id))
     await child.kill()
@@ -113,7 +113,7 @@ async def test_the_status_names_the_answer_that_overtook_its_copy(farm, child, h
 
 
 async def resent_by_a_stranger(farm, child, asked):
-    """Let a stranger relay, forward and resend before the courier's next step. Return the copy."""
+    """Let a stranger relay, forward and resend before the message relayer's next step. Return the copy."""
     await farm.parent.advance(1)
     await farm.send(calls.relay_call(1, asked), NOR, key=STRANGER)
     await farm.panel.answer()
@@ -123,13 +123,13 @@ async def resent_by_a_stranger(farm, child, asked):
     return letter.without_callback
 
 
-@pytest.mark.parametrize("deliverer", ["courier", "stranger"])
+@pytest.mark.parametrize("deliverer", ["relayer", "stranger"])
 async def test_a_stranger_cannot_stop_a_sound_callback_by_resending(farm, child, deliverer):
     asked = await child.ask()
     copy = await resent_by_a_stranger(farm, child, asked)
     if deliverer == "stranger":
         await child.kill()
-        await child.start(courier=False)
+        await child.start(relayer=False)
         await farm.until(asked.id, "arrived")
         await child.send(calls.deliver_call(copy))
         await child.kill()
@@ -155,7 +155,7 @@ async def test_it_spends_nothing_on_a_resent_callback_that_would_not_have_run(fa
 
 
 @pytest.mark.parametrize("farm", [WITHOUT_REPAIRS], indirect=True)
-async def test_what_costs_the_courier_nothing_is_tried_once_and_limits_no_request(farm, child, heavy):
+async def test_what_costs_the_relayer_nothing_is_tried_once_and_limits_no_request(farm, child, heavy):
     [message] = await farm.send(calls.send_call(1, heavy, b"", GAS), BUDGET)
     asked = await child.ask(1, client=heavy)
     await farm.rounds(2)

@@ -1,4 +1,4 @@
-"""Joins the courier to an operator's node, and returns its money at the end. Import it lazily."""
+"""Joins the message relayer to an operator's node, and returns its money at the end. Import it lazily."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from noria.childchain.hub.views import has_portal
 from noria.childchain.node.service import ChildNode
 from noria.childchain.replica.chain import Replica
 from noria.execution.chain import TRANSFER_GAS
-from noria.portal.relayer.account import WITHDRAWAL_MIN_WEI, CourierAccount, courier_key
-from noria.portal.relayer.service import Courier
+from noria.portal.relayer.account import WITHDRAWAL_MIN_WEI, RelayerAccount, relayer_key
+from noria.portal.relayer.service import MessageRelayer
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.keys import PrivateKey
 
 
-async def hire(node: ChildNode, money: int | None) -> Courier | None:
-    """Return the node's courier with its first `money`, unless that is None or the child has no `Portal`."""
+async def hire(node: ChildNode, money: int | None) -> MessageRelayer | None:
+    """Return the node's relayer with its first `money`, unless that is None or the child has no `Portal`."""
     key = node.config.key
     replica = node.replica
     if (
@@ -33,17 +33,19 @@ async def hire(node: ChildNode, money: int | None) -> Courier | None:
         or not await has_portal(replica.access, replica.child)
     ):
         return None
-    account = CourierAccount(node, key, money)
+    account = RelayerAccount(node, key, money)
     try:
         await account.fund(node.sender)
     except ChainAccessError as error:
-        print_step(Step("warning: the courier did not get its money", f"{error}; the next start tries again"))
-    return Courier(node, account)
+        print_step(
+            Step("warning: the message relayer did not get its money", f"{error}; the next start tries again")
+        )
+    return MessageRelayer(node, account)
 
 
 async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey, folder: Path) -> bool:
-    """Move the courier's money on both chains to the operator. Return False if it cannot pay for that."""
-    key = courier_key(operator, child.number)
+    """Move the relayer's money on both chains to the operator. Return False if it cannot pay for that."""
+    key = relayer_key(operator, child.number)
 
     async def spare() -> int:
         gas = TRANSFER_GAS * (2 * (await access.head()).base_fee + await access.tip())
@@ -55,14 +57,14 @@ async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey,
         if not await spare():
             await replica.sync()
             if (left := Holdings(replica, key.address).spendable()) >= WITHDRAWAL_MIN_WEI:
-                warning = f"warning: {format_amount(left)} of the courier's money stays on the child"
+                warning = f"warning: {format_amount(left)} of the message relayer's money stays on the child"
                 remedy = f"send gas money to {checksum_address(key.address)}, and repeat this command"
                 print_step(Step(warning, remedy))
             return False
-        print_step(Step("returning the courier's money"))
+        print_step(Step("returning the message relayer's money"))
         for problem in (await leave(Session(replica, child, key, print_step))).problems:
-            print_step(Step("warning: some of the courier's money stays on the child", problem))
+            print_step(Step("warning: some of the message relayer's money stays on the child", problem))
     amount = await spare()
     await parent_sender(access, key).send_call(operator.address, b"", amount, gas=TRANSFER_GAS)
-    print_step(Step(f"the courier has returned {format_amount(amount)}"))
+    print_step(Step(f"the message relayer has returned {format_amount(amount)}"))
     return True
