@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from noria.cli.app.deploy import Terms
 from noria.hosting.client.lease import Lease, LeaseError
+from noria.hosting.client.terms import Terms
 from noria.hosting.hub.views import State
 from noria.primitives.errors import BadArgument
 from noria.primitives.types import NOR

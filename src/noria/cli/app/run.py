@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-import signal
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 import uvloop
 
 from noria.cli.run.display import show_log
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.output import note
-from noria.hosting.client.local import running
 from noria.hosting.client.packing import Packed, pack
-from noria.hosting.gateway.front import Front
-from noria.hosting.gateway.settings import GatewaySettings
-from noria.hosting.gateway.sites import Gateway
 from noria.node.logs import configure_logging
-from noria.rpc.config import RpcConfig
-from noria.rpc.http.server import HttpServer
+from noria.operate.servers.local_app import serve_app
 
-EXAMPLES: Final = examples("noria app run app.py", "noria app run mysite --env-file .env --port 9000")
+app = typer.Typer()
+
 
 TargetArgument = Annotated[
     str, typer.Argument(metavar="PATH", help="A Python script, a folder or a .wasm file.")
@@ -38,6 +32,7 @@ EnvFileOption = Annotated[
 ]
 
 
+@command(app, examples=["noria app run app.py", "noria app run mysite --env-file .env --port 9000"])
 def run(
     target: TargetArgument,
     entry: EntryOption = "",
@@ -61,7 +56,13 @@ def run(
     for line in (*packed.lines, "starting"):
         note(line)
     configure_logging("error")
-    uvloop.run(_serve(packed, port, state or state_folder(packed)))
+    folder = state or state_folder(packed)
+
+    def announce(url: str) -> None:
+        print(url, flush=True)
+        note(f"the state is in {folder}; delete that folder to start afresh. Press Ctrl-C to stop")
+
+    uvloop.run(serve_app(packed, port, folder, show_log, announce))
 
 
 def state_folder(packed: Packed) -> Path:
@@ -69,20 +70,3 @@ def state_folder(packed: Packed) -> Path:
     home = packed.path if packed.path.is_dir() else packed.path.parent
     name = packed.settings.entry.partition(":")[0] or packed.path.resolve().name
     return home / ".noria-state" / name
-
-
-async def _serve(packed: Packed, port: int, state: Path) -> None:
-    async with running(packed, state, show_log) as app:
-        front = Front(Gateway(app).answer, GatewaySettings(rate=0))
-        server = HttpServer(front, RpcConfig(host="127.0.0.1", port=port, shutdown_seconds=1.0))
-        server.bind()
-        await server.start()
-        stop = asyncio.Event()
-        for number in (signal.SIGINT, signal.SIGTERM):
-            asyncio.get_running_loop().add_signal_handler(number, stop.set)
-        try:
-            print(f"http://app.localhost:{server.port}", flush=True)
-            note(f"the state is in {state}; delete that folder to start afresh. Press Ctrl-C to stop")
-            await stop.wait()
-        finally:
-            await server.stop()

@@ -2,37 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import sys
+from dataclasses import asdict
 from typing import Annotated
 from urllib.parse import quote
 
 import typer
 
-from noria.cli.app.session import (
-    NameArgument,
-    address_of,
-    dates,
-    linked,
-    money_fields,
-    paid_for,
-    session,
-    show_bytes,
-)
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
+from noria.cli.app.options import NameArgument
+from noria.cli.shared import render
+from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import show, warn
+from noria.cli.shared.output import Output, note, warn
+from noria.cli.shared.render import Column
+from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.lease import find_app
-from noria.hosting.client.owner import Owner
-from noria.hosting.gateway.sites import Gateway
-from noria.hosting.hosts import Hosts
+from noria.hosting.client.visiting import (
+    AppStatus,
+    address_of,
+    apps_of,
+    open_gateway,
+    open_links,
+    read_status,
+)
 from noria.hosting.http_messages import HttpRequest
 from noria.hosting.hub import money
-from noria.hosting.hub.views import PAGE, App, State, read_app, read_name_count, read_named
+from noria.hosting.hub.views import App, State
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import BadArgument, OperationError
@@ -43,111 +41,61 @@ from noria.work.results.decode import printable
 app = typer.Typer()
 
 
-@app.command(epilog=examples("noria app status notes"))
-def status(name: NameArgument, node: NodeOption = None, json_output: JsonOption = False) -> None:
+@command(app, examples=["noria app status notes"])
+async def status(name: NameArgument, node: NodeOption = None) -> Output:
     """Show an application's hosts, version, state size and money."""
-
-    async def run() -> None:
-        async with linked(node) as (access, links):
-            record = await find_app(access, name)
-            url = await address_of(access, name)
-            fields = {
-                **money_fields(record),
-                "owner": checksum_address(record.owner),
-                "state": record.state.name.lower(),
-            }
-            if record.state != State.OPEN:
-                return show(json_output, f"{name} is {_standing(record)}", **fields)
-            survey = await (owner := Owner(links, record)).survey()
-        members = survey.confirmed.head.members if survey.confirmed else ()
-        hosts = {}
-        for host in record.hosts:
-            role = "not a member yet" if host not in members else "leader" if host == members[0] else "member"
-            problem = survey.faults.get(host) or survey.answers[host].problem
-            hosts[checksum_address(host)] = {
-                "role": role,
-                "answers": host in survey.answers,
-                "problem": problem,
-            }
-        if (working := len(survey.answers.keys() & members)) < 3:
-            warn(
-                f"only {working} of three hosts work"
-                + ", so writes may fail: run `noria app backup`" * (working < 2)
-            )
-        number = survey.update.number if survey.update else None
-        kept = [each.number for each in owner.versions(survey)]
-        size = max((each.state_bytes for each in survey.answers.values()), default=None)
-        lines = [
-            f"{url or name}   {f'version {number}' if number else 'no version known'}, {paid_for(record)}",
-            f"owner     {fields['owner']}",
-            *(
-                "host      " + one_line(f"{host} {each['role']}: {each['problem'] or 'answers'}")
-                for host, each in hosts.items()
-            ),
-            f"versions  {', '.join(map(str, kept)) or 'none'}",
-            f"state     {'unknown' if size is None else f'{size:,} bytes'}",
-            f"rent      {exact_amount(money.daily_rent(record.price))} a day",
-            f"use       at most {exact_amount(record.use)} a day",
-            dates(record),
-        ]
-        return show(
-            json_output,
-            "\n".join(lines),
-            **fields,
-            url=url,
-            version=number,
-            versions=kept,
-            hosts=hosts,
-            state_bytes=size,
-        )
-
-    asyncio.run(run())
+    async with connected(node) as access, open_links(access) as links:
+        record = await find_app(access, name)
+        url = await address_of(access, name)
+        fields = {
+            **money_fields(record),
+            "owner": checksum_address(record.owner),
+            "state": record.state.name.lower(),
+        }
+        if record.state != State.OPEN:
+            return Output(f"{name} is {_standing(record)}", fields)
+        found = await read_status(links, record)
+    if found.working < 3:
+        advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
+        warn(f"only {found.working} of three hosts work{advice}")
+    fields |= {
+        "url": url,
+        "version": found.version,
+        "versions": found.versions,
+        "hosts": {checksum_address(host): asdict(each) for host, each in found.hosts.items()},
+        "state_bytes": found.state_bytes,
+    }
+    return Output(_describe(record, url, found), fields)
 
 
-@app.command(epilog=examples("noria app list"))
-@with_groups
-def list_apps(*, node: NodeOption = None, keys: KeyOptions, json_output: JsonOption = False) -> None:
+@command(app, examples=["noria app list"])
+async def list_apps(*, node: NodeOption = None, keys: KeyOptions) -> Output:
     """List your applications and their money."""
     owner = keys.key(create=True).address
-
-    async def run() -> list[App]:
-        async with connected(node) as access:
-            pages = range(0, await read_name_count(access, owner), PAGE)
-            ids = [each for first in pages for each in await read_named(access, owner, first)]
-            return [found for each in ids if (found := await read_app(access, each))]
-
-    found = asyncio.run(run())
-    width = max((len(each.name) for each in found), default=0)
-    lines = [f"{each.name:{width}}  {short_amount(each.escrow):>12}  {_standing(each)}" for each in found]
+    async with connected(node) as access:
+        found = await apps_of(access, owner)
+    cells = [(each.name, short_amount(each.escrow), _standing(each)) for each in found]
+    text = render.table([Column(), Column(width=12, right=True), Column()], cells)
     rows = [{**money_fields(each), "state": each.state.name.lower()} for each in found]
-    show(json_output, "\n".join(lines) or f"{checksum_address(owner)} has no applications", applications=rows)
+    return Output(text or f"{checksum_address(owner)} has no applications", {"applications": rows})
 
 
-@app.command(epilog=examples("noria app logs notes"))
-@with_groups
-def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> None:
+@command(app, examples=["noria app logs notes"])
+async def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> Output:
     """Show the last lines that the application has logged on its hosts."""
     key = keys.key()
-
-    async def run() -> None:
-        async with session(name, node, key) as now:
-            record = await now.lease.read()
-            entries, faults = await Owner(now.links, record, key).logs()
-        if len(faults) == len(record.hosts):
-            raise OperationError(f"no host gives its log: see `noria app status {name}`")
-        for host, fault in faults.items():
-            warn(f"the log of {checksum_address(host)} is missing: {fault}")
-        for time, text in entries:
-            for line in printable(text.decode(errors="replace")).splitlines():
-                print(format_time(min(time, 1 << 36)), line)
-
-    asyncio.run(run())
+    async with connected(node) as access, HostedApp.open(access, key, name, note) as hosted:
+        entries = [(time, data.decode(errors="replace")) for time, data in await hosted.logs()]
+    lines = [
+        f"{format_time(min(time, 1 << 36))} {line}"
+        for time, text in entries
+        for line in printable(text).splitlines()
+    ]
+    return Output("\n".join(lines), {"entries": [{"time": time, "text": text} for time, text in entries]})
 
 
-@app.command(
-    epilog=examples("noria app get notes", "noria app get notes /login -i -d 'name=ada&password=secret'")
-)
-def get(
+@command(app, examples=["noria app get notes", "noria app get notes /login -i -d 'name=ada&password=secret'"])
+async def get(
     name: NameArgument,
     path: Annotated[str, typer.Argument(help="The path and the query.")] = "/",
     data: Annotated[
@@ -169,6 +117,26 @@ def get(
 
     The exit code is 1 if the response's status is 400 or more.
     """
+    request = _parse_request(name, path, data, method, header)
+    async with connected(node) as access, open_gateway(access) as gateway:
+        response = await gateway.answer(request)
+        head = [b"HTTP/1.1 %d" % response.status, *map(b": ".join, response.headers), b"", b""]
+        show_bytes(b"\n".join(head) * include + response.body, sys.stdout)
+        for fetch in response.rest:
+            show_bytes(await fetch(), sys.stdout)
+    if response.status >= 400:
+        raise OperationError(f"{name} has answered with the status {response.status}")
+
+
+def _standing(record: App) -> str:
+    if record.state == State.CLOSING:
+        return f"closed; `noria app close {record.name}` returns the rest of its escrow"
+    return paid_for(record) if record.state == State.OPEN else "closed and refunded"
+
+
+def _parse_request(
+    name: str, path: str, data: str | None, method: str | None, header: list[str] | None
+) -> HttpRequest:
     method = (method or ("GET" if data is None else "POST")).upper()
     body = (data or "").encode(errors="surrogateescape")
     headers = {b"host": f"{name}.localhost".encode()}
@@ -185,27 +153,18 @@ def get(
     if not re.fullmatch("[A-Z]+", method):
         raise BadArgument(f"--method {method!r:.50} is not a word such as PUT")
     target = quote("/" + path.removeprefix("/"), safe="/?&=%:+,;@", errors="surrogateescape").encode()
-
-    async def run() -> int:
-        async with linked(node) as (_, links):
-            hosts = Hosts(links)
-            try:
-                response = await Gateway(hosts).answer(
-                    HttpRequest(name, method, target, [*headers.items()], body)
-                )
-                head = [b"HTTP/1.1 %d" % response.status, *map(b": ".join, response.headers), b"", b""]
-                show_bytes(b"\n".join(head) * include + response.body, sys.stdout)
-                for fetch in response.rest:
-                    show_bytes(await fetch(), sys.stdout)
-                return response.status
-            finally:
-                await hosts.close()
-
-    if (code := asyncio.run(run())) >= 400:
-        raise OperationError(f"{name} has answered with the status {code}")
+    return HttpRequest(name, method, target, [*headers.items()], body)
 
 
-def _standing(record: App) -> str:
-    if record.state == State.CLOSING:
-        return f"closed; `noria app close {record.name}` returns the rest of its escrow"
-    return paid_for(record) if record.state == State.OPEN else "closed and refunded"
+def _describe(record: App, url: str | None, found: AppStatus) -> str:
+    version = f"version {found.version}" if found.version else "no version known"
+    rows = [("owner", checksum_address(record.owner))]
+    for host, each in found.hosts.items():
+        rows.append(("host", one_line(f"{checksum_address(host)} {each.role}: {each.problem or 'answers'}")))
+    rows += [
+        ("versions", ", ".join(map(str, found.versions)) or "none"),
+        ("state", "unknown" if found.state_bytes is None else f"{found.state_bytes:,} bytes"),
+        ("rent", f"{exact_amount(money.daily_rent(record.price))} a day"),
+        ("use", f"at most {exact_amount(record.use)} a day"),
+    ]
+    return f"{url or record.name}   {version}, {paid_for(record)}\n{render.fields(rows)}\n{dates(record)}"

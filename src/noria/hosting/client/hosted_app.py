@@ -1,0 +1,301 @@
+"""An application's life as its owner drives it: deploy, roll back, back up, restore and close."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from noria.bindings.market.job_on_chain import block_seconds
+from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.backups import Backup
+from noria.hosting.client.commands import Command, Terminal, command_key
+from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
+from noria.hosting.client.lease import Lease
+from noria.hosting.client.local import try_start
+from noria.hosting.client.owner import HostsFailed, Owner, StartFailed, Survey
+from noria.hosting.client.packing import Packed
+from noria.hosting.client.terms import Terms
+from noria.hosting.client.visiting import address_of, open_links
+from noria.hosting.http_messages import HttpError
+from noria.hosting.hub import money
+from noria.hosting.hub.views import App, State
+from noria.hosting.links import Links
+from noria.hosting.version import Update
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.keys import PrivateKey
+from noria.work.files.manifest import Folder
+from noria.work.units.ids import BlobId
+
+INSTALL_SECONDS: Final = 180
+FINALITY_EPOCHS: Final = 4
+"""Hosts obey a reset when it is final."""
+
+ShowLog = Callable[[bytes], None]
+"""Receives the untrusted log of a start-up."""
+
+
+@dataclass(frozen=True, slots=True)
+class Installed:
+    """A version that `hosts` hosts have confirmed.
+
+    `url` is None if the node is no gateway. `hidden` lists the version's files that the state hides.
+    """
+
+    app: App
+    version: int
+    hosts: int
+    url: str | None
+    uploaded_bytes: int
+    hidden: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Closing:
+    """The refund is due after `last_block`: in about `seconds_left`, or now if that is None."""
+
+    last_block: int
+    seconds_left: float | None
+
+
+class HostedApp:
+    """One application, on the chain and on its hosts. `report` receives each step and warning as a line.
+
+    Each method reads the chain first, so an interrupted deployment or closing can be repeated, and pays
+    nothing twice. They raise `LeaseError`, `HostsFailed` or `OperationError`, with the remedy.
+
+    Examples
+    --------
+    ::
+
+        async with HostedApp.open(access, key, "notes", print) as hosted:
+            await hosted.backup(Path("notes.tar"))
+    """
+
+    def __init__(self, access: RpcAccess, links: Links, key: PrivateKey, name: str, report: Say) -> None:
+        self.name = name
+        self._access = access
+        self._links = links
+        self._key = key
+        self._lease = Lease(access, key, name)
+        self._report = report
+
+    @classmethod
+    @asynccontextmanager
+    async def open(cls, access: RpcAccess, key: PrivateKey, name: str, report: Say) -> AsyncIterator[Self]:
+        """Start a peer that can call the hosts, for the time of the block."""
+        async with open_links(access) as links:
+            yield cls(access, links, key, name, report)
+
+    async def deploy(
+        self,
+        packed: Packed,
+        terms: Terms,
+        show_log: ShowLog,
+        *,
+        replace_variables: bool = False,
+        at_once: bool = False,
+    ) -> Installed:
+        """Try a version on this machine, open the application unless it is open, and install the version.
+
+        Parameters
+        ----------
+        replace_variables
+            Continue even if the running version has environment variables. Those of `packed` replace them.
+        at_once
+            Do not wait until new hosts are final. A reorganisation can then empty the application.
+        """
+        old = await self._lease.find_open()
+        if old and not replace_variables and (names := await self._owner(old).variables()):
+            raise BadArgument(
+                f"{self.name} would lose its variables {', '.join(names)}: pass --env-file again, or an "
+                "empty file to remove them"
+            )
+        owned = packed.obeying(self._command_key())
+        await try_start(owned, show_log)
+        if not old:
+            await self._lease.await_enrolment()
+            await self._open_lease(terms)
+        elif terms != Terms():
+            self._report(
+                f"warning: {self.name} is open, so it keeps its budget and terms: "
+                "`noria app top-up` adds money"
+            )
+        await self._await_final_draw(at_once)
+        return await self._install(owned.version, owned.chunks, owned.settings.kind == "static", show_log)
+
+    async def rollback(self, to: int | None, show_log: ShowLog) -> Installed:
+        """Install the code of version `to` again, or of the previous one if that is None. The state stays."""
+        owner = self._owner(await self._lease.read())
+        survey = await owner.survey()
+        if not (current := survey.update):
+            raise OperationError(f"{self.name} cannot roll back: {survey.problem}")
+        kept = [each for each in owner.versions(survey) if each.root != current.root]
+        if not (old := next((each for each in kept if to in (None, each.number)), None)):
+            numbers = ", ".join(str(each.number) for each in kept) or "none"
+            raise OperationError(
+                f"{self.name} serves version {current.number}; other versions that hosts keep: {numbers}"
+            )
+        self._report(f"returning to the code of version {old.number}")
+        return await self._install(await owner.folder(old.root), {}, old.is_static, show_log)
+
+    async def restore(
+        self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
+    ) -> Installed:
+        """Replace the code and the state, on newly drawn hosts. See `deploy` for `at_once`.
+
+        It first saves the present state in the current folder. With `force`, it continues if that fails.
+        """
+        if not (old := await self._lease.find_open()):
+            await self._open_lease(terms)
+        else:
+            allowed = terms.allowed() or old.allowed
+            if terms != Terms(miners=terms.miners):
+                self._report(f"warning: {self.name} is open, so it keeps its budget, use and price")
+            await self._lease.quote(old.price, allowed)
+            # Blank hosts are those of a restore that was interrupted.
+            if not (await self._save_first(force)).is_blank or allowed != old.allowed:
+                await self._lease.reset(old, allowed)
+            self._report("waiting for the new hosts, who begin when their draw is final")
+        await self._await_final_draw(at_once)
+        is_static = Update.decode(backup.certificate.head.roots.update).is_static
+        # The backup may be of another application, or from another chain.
+        version, chunks = backup.version_obeying(self._command_key())
+        return await self._install(version, chunks, is_static, show_log, backup.state)
+
+    async def top_up(self, amount: int) -> App:
+        """Add wei to the escrow. The application may be anybody's."""
+        return await self._lease.top_up(amount)
+
+    async def backup(self, file: Path) -> Backup:
+        """Save the code and the state in a file that only this user can read."""
+        owner = self._owner(await self._lease.read())
+        survey = await owner.survey()
+        saved = await owner.backup(survey)
+        if len(survey.answers) == 1:
+            self._report(
+                "warning: only one host answers: if the other two had continued without it, "
+                "their writes are missing"
+            )
+        with writing(file):
+            saved.save(file, self._key)
+        return saved
+
+    async def close(self, *, force: bool = False) -> Closing:
+        """Save a backup as `restore` does, and end the application. Call `refund` afterwards."""
+        is_open = (await self._lease.read()).state == State.OPEN
+        saved = await self._save_first(force) if is_open else None
+        record = await self._lease.close()
+        if saved:  # Visitors could still write until the transaction.
+            await self._save_first(True, saved)
+        facts = self._access.facts
+        last = record.closing_block + facts.number("close_blocks")
+        blocks = last + 1 - (await self._access.head()).number
+        return Closing(last, blocks * block_seconds(facts.parameters) if blocks > 0 else None)
+
+    async def refund(self, closing: Closing) -> int:
+        """Wait for the refund, and take it. Return its wei, or 0 if somebody has sent it already."""
+        return await self._lease.refund(closing.last_block)
+
+    async def logs(self) -> list[tuple[int, bytes]]:
+        """Return the hosts' last log entries with their Unix times. Both are untrusted."""
+        record = await self._lease.read()
+        entries, faults = await self._owner(record).logs()
+        if len(faults) == len(record.hosts):
+            raise OperationError(f"no host gives its log: see `noria app status {self.name}`")
+        for host, fault in faults.items():
+            self._report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
+        return entries
+
+    async def execute(self, command: Command, terminal: Terminal) -> int:
+        """Run a command on the hosted state, and return its exit code."""
+        return await self._owner(await self._lease.read()).execute(command, terminal)
+
+    def _owner(self, app: App) -> Owner:
+        return Owner(self._links, app, self._key)
+
+    def _command_key(self) -> PrivateKey:
+        return command_key(self._key, self._access.genesis_root, self.name)
+
+    async def _open_lease(self, terms: Terms) -> None:
+        budget, price, use, allowed = await terms.check(self._lease)
+        rent = exact_amount(money.daily_rent(price))
+        self._report(
+            f"locking {exact_amount(budget)}: a day costs {rent} of rent, "
+            f"and at most {exact_amount(use)} of use"
+        )
+        if await self._lease.open(budget, price, use, allowed):
+            await replace_dead_hosts(self._lease, self._links, self._report)
+
+    async def _await_final_draw(self, at_once: bool) -> None:
+        if not at_once and not await is_local(self._access):
+            await await_final_draw(
+                self._lease, self._links, self._access, self._access.facts.epoch_seconds, self._report
+            )
+
+    async def _install(
+        self,
+        version: Folder,
+        chunks: Mapping[BlobId, bytes],
+        is_static: bool,
+        show_log: ShowLog,
+        state: Folder | None = None,
+    ) -> Installed:
+        owner = self._owner(await self._lease.with_hosts())
+        seconds = INSTALL_SECONDS + FINALITY_EPOCHS * self._access.facts.epoch_seconds
+        try:
+            confirmed = await owner.install(
+                version, chunks, is_static=is_static, seconds=seconds, state=state
+            )
+        except StartFailed as log:
+            show_log(str(log).encode())
+            raise OperationError(
+                "the start-up has failed on the hosts, so the version and the state stay as they were"
+            ) from None
+        except HostsFailed as error:
+            if len((await owner.survey()).answers) > 1:
+                raise
+            raise OperationError(
+                f"{error}. Fewer than two hosts answer. If they are gone for good, "
+                f"`noria app restore {self.name} FILE --force` draws new ones. Without a backup, run "
+                f"`noria app close {self.name} --force` and deploy"
+            ) from None
+        if (update := Update.decode(confirmed.head.roots.update)).root != version.id:
+            self._report("the hosts serve these files already")
+        if hidden := await owner.hidden(version, confirmed):
+            self._report(
+                f"warning: the application has changed these files, so its state hides yours: "
+                f"{', '.join(hidden)}"
+            )
+        record = await self._lease.read()
+        hosts = len(confirmed.head.members)
+        if not (url := await address_of(self._access, record.name)):
+            self._report(
+                "this node has no gateway: start one with `noria node --gateway 8088`, or use `noria app get`"
+            )
+        return Installed(record, update.number, hosts, url, owner.uploaded, hidden)
+
+    async def _save_first(self, force: bool, saved: Survey | None = None) -> Survey:
+        """Save a backup in the current folder before the state is destroyed, unless it is `saved`."""
+        owner = self._owner(await self._lease.read())
+        survey = await owner.survey()
+        if not survey.is_blank and not (saved and survey.roots in (None, saved.roots)):
+            try:
+                backup = await owner.backup(survey)
+                date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+                with writing(path := Path(f"{self.name}-{date}-{backup.state.id.hex()[:8]}.tar")):
+                    backup.save(path, self._key)
+                self._report(f"saved a backup in {path}")
+            except (HostsFailed, HttpError, OperationError) as error:
+                if not force:
+                    raise OperationError(
+                        f"{error}; nothing has changed, and --force gives up the state"
+                    ) from None
+                self._report(f"warning: no backup: {error}")
+        return survey

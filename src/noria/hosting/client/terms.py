@@ -1,0 +1,69 @@
+"""What an owner offers for a new application, and whether hosts can accept it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from noria.hosting.client.lease import Lease
+from noria.hosting.hub import money
+from noria.hosting.hub.calls import ALLOWED_MAX
+from noria.primitives.addresses import parse_address
+from noria.primitives.amounts import exact_amount, parse_amount
+from noria.primitives.errors import BadArgument, bad_argument
+from noria.primitives.types import Address
+
+RENT_PER_USE_MAX: Final = 1_000
+"""A thousandth of the rent pays for about 250 small pages."""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """What the owner offers. Amounts have their unit, as in ``"50 NOR"``.
+
+    Attributes
+    ----------
+    budget
+        The money to lock. Only a new application needs it.
+    use
+        The most that visitors may cost a day, by default as much as the rent.
+    price
+        The price per fuel, by default the median ask.
+    miners
+        The addresses, separated by commas, from which the hosts are drawn.
+    """
+
+    budget: str | None = None
+    use: str | None = None
+    price: str | None = None
+    miners: str | None = None
+
+    def allowed(self) -> list[Address]:
+        """Return the miners, or nothing for all."""
+        if self.miners is None:
+            return []
+        with bad_argument(ValueError, prefix="--miners: "):
+            found = sorted({parse_address(each.strip()) for each in self.miners.split(",")})
+        if not 3 <= len(found) <= ALLOWED_MAX:
+            raise BadArgument(f"--miners needs 3 to {ALLOWED_MAX} different miners, not {len(found)}")
+        return found
+
+    async def check(self, lease: Lease) -> tuple[int, int, int, list[Address]]:
+        """Return the arguments of `Lease.open`, if it can succeed."""
+        if self.budget is None:
+            raise BadArgument(f'{lease.name} is not open yet: add a budget, such as --budget "50 NOR"')
+        budget = _amount(self.budget, "--budget")
+        allowed = self.allowed()
+        price = await lease.quote(None if self.price is None else _amount(self.price, "--price"), allowed)
+        use = money.daily_rent(price) if self.use is None else _amount(self.use.removesuffix("/day"), "--use")
+        if use < (least := money.daily_rent(price) // RENT_PER_USE_MAX):
+            raise BadArgument(
+                f'this --use would refuse most visitors: allow "{exact_amount(least)}/day" or more'
+            )
+        await lease.check_budget(budget, price, use)
+        return budget, price, use, allowed
+
+
+def _amount(text: str, option: str) -> int:
+    with bad_argument(ValueError, prefix=f"{option}: "):
+        return parse_amount(text)

@@ -1,0 +1,93 @@
+"""What anybody can learn of an application, without its owner's key."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Literal
+
+from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.client.job.setup import requester_transport
+from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.owner import Owner
+from noria.hosting.gateway.sites import Gateway
+from noria.hosting.hosts import Hosts
+from noria.hosting.hub.views import PAGE, App, read_app, read_name_count, read_named
+from noria.hosting.links import Links
+from noria.hosting.protocol import app_protocol
+from noria.primitives.types import Address
+
+
+@dataclass(frozen=True, slots=True)
+class HostStatus:
+    """A host's role, whether it answers, and its fault or complaint."""
+
+    role: Literal["leader", "member", "not a member yet"]
+    answers: bool
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class AppStatus:
+    """What the hosts say. `working` counts the members that answer, and `versions` are those they keep."""
+
+    hosts: dict[Address, HostStatus]
+    working: int
+    version: int | None
+    versions: list[int]
+    state_bytes: int | None
+
+
+@asynccontextmanager
+async def open_links(access: RpcAccess) -> AsyncIterator[Links]:
+    """Start a peer that can call hosts."""
+    async with await requester_transport(access, app_protocol(access.genesis_root)) as transport:
+        yield Links(access, transport)
+
+
+@asynccontextmanager
+async def open_gateway(access: RpcAccess) -> AsyncIterator[Gateway]:
+    """Start a gateway in this process. It checks the hosts' signatures."""
+    async with open_links(access) as links:
+        hosts = Hosts(links)
+        try:
+            yield Gateway(hosts)
+        finally:
+            await hosts.close()
+
+
+async def address_of(access: RpcAccess, name: str) -> str | None:
+    """Return the application's URL if the node is a gateway."""
+    with suppress(ChainAccessError):
+        if isinstance(url := (await access.ask("noria_status", kind=dict)).get("gateway"), str):
+            return url.replace("{name}", name)
+    return None
+
+
+async def apps_of(access: ChainAccess, owner: Address) -> list[App]:
+    """Return an account's applications, including the closed ones."""
+    pages = range(0, await read_name_count(access, owner), PAGE)
+    ids = [each for first in pages for each in await read_named(access, owner, first)]
+    return [found for each in ids if (found := await read_app(access, each))]
+
+
+async def read_status(links: Links, app: App) -> AppStatus:
+    """Ask the hosts of an open application."""
+    owner = Owner(links, app)
+    survey = await owner.survey()
+    members = survey.confirmed.head.members if survey.confirmed else ()
+    hosts = {}
+    for host in app.hosts:
+        hosts[host] = HostStatus(
+            role="not a member yet" if host not in members else "leader" if host == members[0] else "member",
+            answers=host in survey.answers,
+            problem=survey.faults.get(host) or survey.answers[host].problem,
+        )
+    return AppStatus(
+        hosts=hosts,
+        working=len(survey.answers.keys() & members),
+        version=survey.update.number if survey.update else None,
+        versions=[each.number for each in owner.versions(survey)],
+        state_bytes=max((each.state_bytes for each in survey.answers.values()), default=None),
+    )
