@@ -9,8 +9,8 @@ from noria.bindings.portal import calls
 from noria.bindings.portal.views import read_local_token
 from noria.childchain.client.names import KnownChild
 from noria.childchain.hub.calls import deposit_call
-from noria.cli.child.relayer import dismiss
 from noria.execution.system_contracts import PORTAL
+from noria.operate.servers.child_relayer import dismiss
 from noria.portal.costs import letter_cost, request_cost
 from noria.portal.relayer import service
 from noria.portal.relayer.account import RelayerAccount

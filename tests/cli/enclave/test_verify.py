@@ -7,8 +7,8 @@ import pytest
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.attestation.simulator import SimulatedMachine
-from noria.cli.enclave.quote_files import read_collateral, read_quote
 from noria.cli.enclave.times import parse_time
+from noria.enclave.quote_files import read_collateral, read_quote
 from noria.primitives.errors import BadArgument
 from tests.attestation.mock_pccs import MockPccs
 from tests.attestation.vectors import SAMPLES, inputs, sample, verdicts

@@ -80,7 +80,7 @@ def run(files, no_node, tmp_path, capsys, monkeypatch):  # noqa: F811
     monkeypatch.chdir(files)
     monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "farmer"))
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)
-    monkeypatch.setattr("noria.cli.child.node_process.run", lambda command, *_: command.close())
+    monkeypatch.setattr("noria.operate.servers.child_server.run", lambda command, *_: command.close())
     monkeypatch.setattr("noria.cli.oracle.serve._await_node", give_up)
     for module in ("ask", "publish"):
         monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", lambda *_, **__: None)

@@ -48,7 +48,8 @@ def start(
     A new child needs a bond, which the faucet supplies on a local network or a group's. The child is ready
     when it prints `Listening on http://…`. Press Ctrl-C to stop; `noria child retire` returns the bond.
     """
-    from noria.cli.child import node_process, node_roles
+    from noria.operate.servers import child_roles as node_roles
+    from noria.operate.servers import child_server as node_process
 
     key = keys.key(create=not child.isdecimal())  # A number names a child that has its operator.
     command = node_roles.start(child, parent, key, data_dir, terms, serving, rate=rate, is_new=new)
@@ -87,7 +88,8 @@ def follow(
 
     A child's money is safe only while somebody follows it with `--challenge`.
     """
-    from noria.cli.child import node_process, node_roles
+    from noria.operate.servers import child_roles as node_roles
+    from noria.operate.servers import child_server as node_process
 
     key = keys.key() if challenge else None
     node_process.run(node_roles.follow(child, parent, key, data_dir, operator, serving), log_level)
@@ -110,7 +112,8 @@ def take(
     Waits until the former operator's batches are final, executes overdue inbox entries, posts a bond, and
     then runs like `noria child start`.
     """
-    from noria.cli.child import node_process, node_roles
+    from noria.operate.servers import child_roles as node_roles
+    from noria.operate.servers import child_server as node_process
 
     key = keys.key(create=True)
     node_process.run(node_roles.take(child, parent, key, data_dir, terms, serving), log_level)
@@ -131,7 +134,8 @@ def retire(
     Stop `noria child start` first. This command commits the last blocks, and answers challenges until the
     last batch is final. If it is interrupted, run it again. Users can still leave the child.
     """
-    from noria.cli.child import node_process, node_roles
+    from noria.operate.servers import child_roles as node_roles
+    from noria.operate.servers import child_server as node_process
 
     key = keys.key()
     node_process.run(node_roles.retire(child, parent, key, data_dir), log_level)

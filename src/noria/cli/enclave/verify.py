@@ -15,10 +15,10 @@ from noria.attestation.download import INTEL_PCS, CollateralUnavailable, downloa
 from noria.attestation.outdated import outdated_components
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import FRESH_SECONDS, SIMULATED_NOTICE, Claims
-from noria.cli.enclave.quote_files import read_collateral, read_quote
 from noria.cli.enclave.times import parse_time
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.help import examples
+from noria.enclave.quote_files import read_collateral, read_quote
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.times import format_time

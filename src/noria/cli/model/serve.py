@@ -1,4 +1,4 @@
-"""``noria model serve``: its options. `noria.cli.model.serve_process` runs the gateway."""
+"""``noria model serve``: its options. `noria.operate.servers.model_server` runs the gateway."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def serve_model(
                 f"--receipts: cannot create {receipts} ({error.strerror}): choose another folder"
             ) from None
 
-    from noria.cli.model.serve_process import Service, serve
+    from noria.operate.servers.model_server import Service, serve
 
     settings = GatewaySettings(check, checker, receipts, ANSWERS_PER_MINER * (len(named) or miners))
     serve(model, Service(node, wei, miners, named, price, host, port, origins, max_tokens, settings, api_key))

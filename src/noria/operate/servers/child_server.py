@@ -25,9 +25,9 @@ from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
 from noria.cli.child.node_options import FIRST_PORT, Serving
-from noria.cli.child.relayer import hire
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
+from noria.operate.servers.child_relayer import hire
 from noria.operate.version import client_version
 from noria.portal.relayer.service import MessageRelayer
 from noria.primitives.addresses import checksum_address

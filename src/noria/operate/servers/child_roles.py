@@ -37,13 +37,13 @@ from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
 from noria.cli.child.node_options import Serving, Terms
-from noria.cli.child.node_process import WaitPrinter, flush, folder_of, print_line, serve, state_of
-from noria.cli.child.relayer import dismiss
 from noria.cli.shared.node_access import amount_option, connected
 from noria.client.providers.node_url import InvalidUrl
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import NoFaucet, faucet
 from noria.execution.chain import TRANSACTION_GAS_CAP
+from noria.operate.servers.child_relayer import dismiss
+from noria.operate.servers.child_server import WaitPrinter, flush, folder_of, print_line, serve, state_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
