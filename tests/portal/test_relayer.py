@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 from noria.bindings.portal import calls
 from noria.bindings.portal.views import read_local_token
 from noria.childchain.client.names import KnownChild
+from noria.childchain.client.progress import print_step
 from noria.childchain.hub.calls import deposit_call
 from noria.execution.system_contracts import PORTAL
 from noria.operate.servers.child_relayer import dismiss
@@ -68,7 +69,7 @@ async def test_a_retiring_operator_hears_of_money_that_the_relayer_cannot_withdr
     fee = 21_000 * (2 * (await farm.access.head()).base_fee + await farm.access.tip())
     await child.account.main.send_call(STRANGER.address, b"", balance - 2 * fee, gas=21_000)
     known = KnownChild(farm.access.genesis_root, child.number, "farm", None)
-    assert not await dismiss(farm.access, known, OPERATOR, tmp_path / "retired")
+    assert not await dismiss(farm.access, known, OPERATOR, tmp_path / "retired", print_step)
     assert "1 NOR of the message relayer's money stays" in capsys.readouterr().err
 
 

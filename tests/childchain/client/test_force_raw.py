@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -13,9 +14,13 @@ from tests.cli.command import noria_here
 @pytest.mark.slow
 @pytest.mark.parametrize("has_operator", [True, False])
 async def test_a_relayed_transaction_runs_once(shop, alice, has_operator, monkeypatch, capsys, tmp_path):
-    def run_session(child, parent, key, operation, hint):
+    @asynccontextmanager
+    async def child_session(child, parent, key, hint):
         assert key.address == relayer.address
-        return asyncio.run_coroutine_threadsafe(operation(relayer), loop).result()
+        yield relayer
+
+    def run_in_this_loop(coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
 
     async def force():
         words = ("raw", f"0x{payment.raw.hex()}\n", "--private-key-file", tmp_path / "key", "--json")
@@ -24,7 +29,8 @@ async def test_a_relayed_transaction_runs_once(shop, alice, has_operator, monkey
         return json.loads(outcome.stdout.splitlines()[-1])
 
     loop, relayer, payment = asyncio.get_running_loop(), await shop.user(2), alice.sign(0, FRIEND, NOR)
-    monkeypatch.setattr("noria.cli.child.force.run_session", run_session)
+    monkeypatch.setattr("noria.cli.child.force.child_session", child_session)
+    monkeypatch.setattr(asyncio, "run", run_in_this_loop)
     (tmp_path / "key").write_text(relayer.key.secret.hex())
     if not has_operator:
         shop.turn = None

@@ -12,10 +12,10 @@ import pytest
 from noria.childchain.client.forcing import USUAL_ROOM
 from noria.childchain.genesis import PORTAL_GENESIS
 from noria.childchain.hub.prices import force_fee
+from noria.cli.child.node_output import remainder
 from noria.execution.spec.forks import APPLICATIONS, FORKS_AT_GENESIS
 from noria.execution.system_contracts import PORTAL
 from noria.node.storage.data_dir import save_spec
-from noria.operate.servers.child_roles import remainder
 from tests.childchain.parent import KEYS, parent_spec
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, noria_dev, rpc
 

@@ -2,35 +2,30 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Annotated
 
 import typer
 
-from noria.bindings.portal.letters import MAIN
-from noria.childchain.client.names import known_children
 from noria.childchain.client.progress import print_step
-from noria.childchain.client.session import Session
-from noria.cli.child.session import run_session
+from noria.cli.child.connection import child_session
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show
+from noria.cli.shared.output import Output, note
 from noria.portal.client import delivery
 from noria.portal.status import Status
-from noria.portal.tracking import locate
-from noria.primitives.errors import BadArgument, OperationError, bad_argument
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
-EXAMPLES = examples("noria child deliver 0x… --child farm", "noria child deliver 0x… --child farm --force")
+app = typer.Typer()
 
 
-@with_groups
-def deliver(
+@command(
+    app, examples=["noria child deliver 0x… --child farm", "noria child deliver 0x… --child farm --force"]
+)
+async def deliver(
     *,
     text: Annotated[
         str, typer.Argument(help="The id of a request, message or token transfer.", metavar="ID")
@@ -77,35 +72,31 @@ def deliver(
     if len(id) != HASH_BYTES:
         raise BadArgument(f"ID: an id has {HASH_BYTES} bytes, and this one has {len(id)}")
     key = keys.key()
-
-    def finish(status: Status) -> None:
-        following = (
-            status.chain and not status.is_done and f"noria child deliver {text} --child {status.chain}"
-        )
-        remedy = "" if status.is_done else f"; continue with `{following or status.command()}`"
-        cause = f" ({status.cause})" if status.cause else ""
-        show(
-            json_output, f"{status.kind} {format_data(id)}: {status.reason}{cause}{remedy}", **status.fields()
-        )
-        if status.debt:
-            note(str(status.debt))
-
-    async def find_child() -> int | None:
-        """Return the child of the id, or do what is due if only the main chain is concerned."""
+    if not chain:
         async with connected(parent, pays=True) as access:
-            if (status := await locate(id, {MAIN: access})) is None:
-                if len(known := known_children(access.genesis_root)) == 1:
-                    return known[0].number
-                raise OperationError("the main chain does not know this id: name its child with --child")
-            if child := status.chain or status.home:
-                return child
-            finish(await delivery.deliver_on_main(access, key, status, print_step, gas))
-            return None
-
-    async def operation(session: Session) -> None:
-        finish(
-            await delivery.deliver(session, id, gas=gas, forced=force, wait=wait, allow_loss=yes, take=take)
+            found = await delivery.child_concerned(access, id)
+            if isinstance(found, Status):
+                status = await delivery.deliver_on_main(access, key, found, print_step, gas)
+                _print_status(status, text, id, json_output)
+                return
+        chain = str(found)
+    hint = "what was sent stays valid; run the command again"
+    async with child_session(chain, parent, key, hint) as session:
+        status = await delivery.deliver(
+            session, id, gas=gas, forced=force, wait=wait, allow_loss=yes, take=take
         )
+    _print_status(status, text, id, json_output)
 
-    if child := chain or asyncio.run(find_child()):
-        run_session(str(child), parent, key, operation, "what was sent stays valid; run the command again")
+
+def _print_status(status: Status, typed: str, id: Hash32, json_output: bool) -> None:
+    text = f"{status.kind} {format_data(id)}: {status.reason}"
+    if status.cause:
+        text += f" ({status.cause})"
+    if not status.is_done:
+        following = (
+            f"noria child deliver {typed} --child {status.chain}" if status.chain else status.command()
+        )
+        text += f"; continue with `{following}`"
+    Output(text, status.fields()).print(as_json=json_output)
+    if status.debt:
+        note(str(status.debt))

@@ -12,16 +12,15 @@ from noria.childchain.client.names import find_child
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Transfer
-from noria.cli.child.session import claim_fields, run_session, token_fields, transfer_fields
+from noria.cli.child.connection import child_session
+from noria.cli.child.json_fields import claim_fields, token_fields, transfer_fields
 from noria.cli.shared.child_options import MAX_FEE, ChildArgument, MaxFeeOption, ParentOption
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import address_option, amount_option
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show, warn
+from noria.cli.shared.output import Output, note, warn
 from noria.portal.client import leaving, tokens
-from noria.portal.client.delivery import deliver
+from noria.portal.client.delivery import complete_transfer
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
@@ -45,9 +44,8 @@ RecipientOption = Annotated[
 YesOption = Annotated[bool, typer.Option("--yes", help="Accept a recipient at which it could be lost.")]
 
 
-@app.command(epilog=examples('noria child deposit shop "5 NOR"', "noria child deposit shop 12.5 --token 0x…"))
-@with_groups
-def deposit(
+@command(app, examples=['noria child deposit shop "5 NOR"', "noria child deposit shop 12.5 --token 0x…"])
+async def deposit(
     *,
     child: ChildArgument,
     amount: AmountArgument,
@@ -58,38 +56,34 @@ def deposit(
     yes: YesOption = False,
     parent: ParentOption = None,
     keys: KeyOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Move money or tokens from the main chain to a child."""
     wei, main_token = _amount_or_token(amount, token)
     other = None if recipient is None else address_option(recipient, "--recipient")
     key = keys.key()
     to = other or key.address
-
-    async def operation(session: Session) -> None:
+    hint = RESUME if token else "a deposit that was sent still arrives; see `noria child status`"
+    async with child_session(child, parent, key, hint) as session:
         if main_token is not None:
             async with nullcontext() if again else tokens.sending_alone(session, main_token):
                 moved = await tokens.deposit(session, main_token, amount, to, allow_contract=yes, again=again)
-            return await _complete(session, moved, wait, json_output)
+            return await _complete(session, moved, wait)
         sent = await deposits.deposit(session, wei, to, allow_contract=yes)
         block = await deposits.await_deposit(session, sent) if wait else None
-        place = "arrived on" if wait else "waits in the inbox of"
-        text = f"{exact_amount(wei)} {place} {session.child.label} for {checksum_address(to)}"
-        show(json_output, text, transaction=sent, wei=str(wei), recipient=to, block=block)
-
-    hint = RESUME if token else "a deposit that was sent still arrives; see `noria child status`"
-    run_session(child, parent, key, operation, hint)
+    place = "arrived on" if wait else "waits in the inbox of"
+    text = f"{exact_amount(wei)} {place} {session.child.label} for {checksum_address(to)}"
+    return Output(text, {"transaction": sent, "wei": str(wei), "recipient": to, "block": block})
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         'noria child withdraw shop "2 NOR" --wait',
         'noria child withdraw shop "2 NOR" --to till --wait',
         "noria child withdraw shop 12.5 --token 0x… --wait",
-    )
+    ],
 )
-@with_groups
-def withdraw(
+async def withdraw(
     *,
     child: ChildArgument,
     amount: AmountArgument,
@@ -106,20 +100,16 @@ def withdraw(
     yes: YesOption = False,
     parent: ParentOption = None,
     keys: KeyOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Move money or tokens from a child to the main chain, or money to another child."""
     wei, named = _amount_or_token(amount, token)
     limit = amount_option(max_fee, "--max-fee")
-    if to is not None and to.startswith("0x"):
-        raise BadArgument("--to names a child: use --recipient for an account")
-    if to is not None and named is not None:
-        raise BadArgument("tokens move between children in two steps: omit --to, and deposit them afterwards")
+    _check_target(to, named)
     other = None if recipient is None else address_option(recipient, "--recipient")
     key = keys.key()
     receiver = other or key.address
-
-    async def operation(session: Session) -> None:
+    hint = RESUME if token else "`noria child claim` completes a withdrawal that was sent"
+    async with child_session(child, parent, key, hint) as session:
         if named is not None:
             async with nullcontext() if again else tokens.sending_alone(session, named):
                 moved = await tokens.withdraw(
@@ -133,28 +123,19 @@ def withdraw(
                     wait=wait,
                     max_fee=limit,
                 )
-            return await _complete(session, moved, wait, json_output, forced=force)
+            return await _complete(session, moved, wait, forced=force)
         target = None if to is None else find_child(session.child.parent, to)
         sent = await withdrawals.withdraw(
             session, wei, receiver, target, forced=force, allow_contract=yes, max_fee=limit
         )
         if wait:
             paid = await withdrawals.await_withdrawal(session, sent)
-            show(json_output, str(paid), transaction=sent.transaction.hash, claim=claim_fields(paid))
-            return
-        terms = session.replica.terms
-        seconds = terms.window_seconds + (terms.force_seconds if force else sent.due - session.now())
-        step = Step(f"withdrawing {exact_amount(wei)}", "its batch must become final", seconds)
-        text = f"{step}\nthen run {session.command('claim')}"
-        show(json_output, text, transaction=sent.transaction.hash, claim=None)
-
-    hint = RESUME if token else "`noria child claim` completes a withdrawal that was sent"
-    run_session(child, parent, key, operation, hint)
+            return Output(str(paid), {"transaction": sent.transaction.hash, "claim": claim_fields(paid)})
+        return _describe_pending(session, sent, wei, forced=force)
 
 
-@app.command(epilog=examples("noria child claim shop", "noria child claim shop 17 --wait"))
-@with_groups
-def claim(
+@command(app, examples=["noria child claim shop", "noria child claim shop 17 --wait"])
+async def claim(
     *,
     child: ChildArgument,
     index: Annotated[
@@ -164,21 +145,17 @@ def claim(
     wait: Annotated[bool, typer.Option("--wait", help="Wait for withdrawals that are not final.")] = False,
     parent: ParentOption = None,
     keys: KeyOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Have the main chain pay out withdrawals that are final."""
     key = keys.key()
-    paid = run_session(child, parent, key, lambda session: claims.claim(session, index, wait=wait), REPEAT)
-    show(
-        json_output,
-        "\n".join(map(str, paid)) or "nothing to claim",
-        claims=[claim_fields(each) for each in paid],
-    )
+    async with child_session(child, parent, key, REPEAT) as session:
+        paid = await claims.claim(session, index, wait=wait)
+    text = "\n".join(map(str, paid)) or "nothing to claim"
+    return Output(text, {"claims": [claim_fields(each) for each in paid]})
 
 
-@app.command(epilog=examples("noria child leave shop", "noria child leave 3 --private-key-file key.txt"))
-@with_groups
-def leave(
+@command(app, examples=["noria child leave shop", "noria child leave 3 --private-key-file key.txt"])
+async def leave(
     *,
     child: ChildArgument,
     token: Annotated[
@@ -192,8 +169,7 @@ def leave(
     ] = False,
     parent: ParentOption = None,
     keys: KeyOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Move all of an account's money and tokens to the main chain, whatever the operator does.
 
     It needs only the key, the child's number, a main-chain node and money for fees on the main chain. You can
@@ -201,9 +177,8 @@ def leave(
     """
     chosen = [address_option(each, "--token") for each in token or ()]
     key = keys.key()
-    left, moved, staying = run_session(
-        child, parent, key, lambda each: leaving.leave(each, chosen, allow_refused=yes), REPEAT
-    )
+    async with child_session(child, parent, key, REPEAT) as session:
+        left, moved, staying = await leaving.leave(session, chosen, allow_refused=yes)
     lines = [*map(str, left.claims), *(_arrival(each, "the main chain") for each in moved)]
     lines += [f"{each.format(amount)} stays behind" for each, amount in staying]
     if not lines:
@@ -211,17 +186,14 @@ def leave(
     if left.remaining:
         because = "" if left.problems else ", less than a withdrawal costs"
         lines.append(f"{exact_amount(left.remaining)} stays on the child{because}")
-    paid = [claim_fields(each) for each in left.claims]
-    show(
-        json_output,
-        "\n".join(lines),
-        claims=paid,
-        remaining_wei=str(left.remaining),
-        transfers=[transfer_fields(each) for each in moved],
-        remaining_tokens=[token_fields(*each) for each in staying],
-    )
-    if left.problems:
-        raise OperationError("; ".join(left.problems))
+    fields = {
+        "claims": [claim_fields(each) for each in left.claims],
+        "remaining_wei": str(left.remaining),
+        "transfers": [transfer_fields(each) for each in moved],
+        "remaining_tokens": [token_fields(*each) for each in staying],
+    }
+    failure = OperationError("; ".join(left.problems)) if left.problems else None
+    return Output("\n".join(lines), fields, failure=failure)
 
 
 def _amount_or_token(amount: str, token: str | None) -> tuple[int, Address | None]:
@@ -229,20 +201,32 @@ def _amount_or_token(amount: str, token: str | None) -> tuple[int, Address | Non
     return (amount_option(amount, "AMOUNT"), None) if token is None else (0, address_option(token, "--token"))
 
 
-async def _complete(
-    session: Session, transfer: Transfer, wait: bool, json_output: bool, *, forced: bool = False
-) -> None:
-    command = transfer.command(session.child.reference)
-    text = f"{transfer} is under way; if nobody else completes the transfer, run {command}"
+def _check_target(to: str | None, token: Address | None) -> None:
+    if to is not None and to.startswith("0x"):
+        raise BadArgument("--to names a child: use --recipient for an account")
+    if to is not None and token is not None:
+        raise BadArgument("tokens move between children in two steps: omit --to, and deposit them afterwards")
+
+
+def _describe_pending(session: Session, sent: withdrawals.Sent, wei: int, *, forced: bool) -> Output:
+    terms = session.replica.terms
+    seconds = terms.window_seconds + (terms.force_seconds if forced else sent.due - session.now())
+    step = Step(f"withdrawing {exact_amount(wei)}", "its batch must become final", seconds)
+    text = f"{step}\nthen run {session.command('claim')}"
+    return Output(text, {"transaction": sent.transaction.hash, "claim": None})
+
+
+async def _complete(session: Session, transfer: Transfer, wait: bool, *, forced: bool = False) -> Output:
+    remedy = transfer.command(session.child.reference)
+    text = f"{transfer} is under way; if nobody else completes the transfer, run {remedy}"
     if wait:
-        session.report(Step(f"sent {transfer}", f"after an interruption, continue with {command}"))
-        if cause := (await deliver(session, transfer.id, forced=forced)).cause:
+        if cause := (await complete_transfer(session, transfer, forced=forced)).cause:
             warn(cause)
         text = _arrival(transfer, session.child.label if transfer.target else "the main chain")
     if transfer.target:
         local = checksum_address(transfer.token.child_address)
         note(f"on {session.child.label}, the token's address is {local}")
-    show(json_output, text, arrived=wait, **transfer_fields(transfer))
+    return Output(text, {"arrived": wait, **transfer_fields(transfer)})
 
 
 def _arrival(transfer: Transfer, place: str) -> str:

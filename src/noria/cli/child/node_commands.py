@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
 from typing import Annotated
 
 import typer
 
+from noria.childchain.client.progress import print_step
 from noria.cli.child.node_options import DataDirOption, OwnerOption, RateOption, Serving, Terms
 from noria.cli.shared.child_options import ChildArgument, ParentOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.option_groups import with_groups
+from noria.cli.shared.node_access import connected
+from noria.cli.shared.output import Output
 from noria.cli.shared.server_options import LogLevelOption
+from noria.client.providers.node_url import InvalidUrl
+from noria.primitives.errors import bad_argument
 
 app = typer.Typer()
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria child start shop",
         'noria child start shop --bond "5000 NOR" --price "1 gwei"',
         "noria child start 3",
-    )
+    ],
 )
-@with_groups
 def start(
     *,
     child: Annotated[
@@ -48,20 +53,24 @@ def start(
     A new child needs a bond, which the faucet supplies on a local network or a group's. The child is ready
     when it prints `Listening on http://…`. Press Ctrl-C to stop; `noria child retire` returns the bond.
     """
-    from noria.operate.servers import child_roles as node_roles
-    from noria.operate.servers import child_server as node_process
+    from noria.cli.child.node_output import announcing_server
+    from noria.operate.servers import child_roles, child_server
 
     key = keys.key(create=not child.isdecimal())  # A number names a child that has its operator.
-    command = node_roles.start(child, parent, key, data_dir, terms, serving, rate=rate, is_new=new)
-    node_process.run(command, log_level, owner_pid)
+    server = announcing_server(serving, data_dir)
+
+    async def operate() -> None:
+        chosen = terms.chosen()
+        async with connected(parent, pays=True, child=child) as access:
+            await child_roles.start(access, child, key, chosen, server, rate=rate, is_new=new)
+
+    child_server.run(operate(), log_level, owner_pid)
 
 
-@app.command(
-    epilog=examples(
-        "noria child follow 3 --challenge", "noria child follow shop --operator http://127.0.0.1:8601"
-    )
+@command(
+    app,
+    examples=["noria child follow 3 --challenge", "noria child follow shop --operator http://127.0.0.1:8601"],
 )
-@with_groups
 def follow(
     *,
     child: ChildArgument,
@@ -88,15 +97,24 @@ def follow(
 
     A child's money is safe only while somebody follows it with `--challenge`.
     """
-    from noria.operate.servers import child_roles as node_roles
-    from noria.operate.servers import child_server as node_process
+    from noria.cli.child.node_output import announcing_server
+    from noria.client.providers.rpc_access import RpcAccess
+    from noria.operate.servers import child_roles, child_server
 
     key = keys.key() if challenge else None
-    node_process.run(node_roles.follow(child, parent, key, data_dir, operator, serving), log_level)
+
+    async def watch() -> None:
+        with bad_argument(InvalidUrl, prefix="--operator "):
+            upstream = None if operator is None else RpcAccess(operator)
+        async with connected(parent, pays=challenge, child=child) as access, AsyncExitStack() as stack:
+            if upstream is not None:
+                stack.push_async_callback(upstream.close)
+            await child_roles.follow(access, child, key, upstream, announcing_server(serving, data_dir))
+
+    child_server.run(watch(), log_level)
 
 
-@app.command(epilog=examples("noria child take 3"))
-@with_groups
+@command(app, examples=["noria child take 3"])
 def take(
     *,
     child: ChildArgument,
@@ -112,15 +130,21 @@ def take(
     Waits until the former operator's batches are final, executes overdue inbox entries, posts a bond, and
     then runs like `noria child start`.
     """
-    from noria.operate.servers import child_roles as node_roles
-    from noria.operate.servers import child_server as node_process
+    from noria.cli.child.node_output import announcing_server
+    from noria.operate.servers import child_roles, child_server
 
     key = keys.key(create=True)
-    node_process.run(node_roles.take(child, parent, key, data_dir, terms, serving), log_level)
+    server = announcing_server(serving, data_dir)
+
+    async def operate() -> None:
+        chosen = terms.chosen()
+        async with connected(parent, pays=True, child=child) as access:
+            await child_roles.take(access, child, key, chosen, server)
+
+    child_server.run(operate(), log_level)
 
 
-@app.command(epilog=examples("noria child retire shop"))
-@with_groups
+@command(app, examples=["noria child retire shop"])
 def retire(
     *,
     child: ChildArgument,
@@ -128,14 +152,22 @@ def retire(
     data_dir: DataDirOption = None,
     keys: KeyOptions,
     log_level: LogLevelOption = "info",
-) -> None:
+) -> Output:
     """Resign as a child's operator and recover the bond.
 
     Stop `noria child start` first. This command commits the last blocks, and answers challenges until the
     last batch is final. If it is interrupted, run it again. Users can still leave the child.
     """
-    from noria.operate.servers import child_roles as node_roles
-    from noria.operate.servers import child_server as node_process
+    from noria.childchain.client.names import find_child
+    from noria.cli.child.node_output import describe_retirement
+    from noria.operate.servers import child_roles, child_server
 
     key = keys.key()
-    node_process.run(node_roles.retire(child, parent, key, data_dir), log_level)
+
+    async def resign() -> Output:
+        async with connected(parent, pays=True, child=child) as access:
+            known = find_child(access.genesis_root, child)
+            retired = await child_roles.retire(access, known, key, data_dir, print_step)
+            return describe_retirement(known, key.address, retired, (await access.head()).base_fee)
+
+    return child_server.run(resign(), log_level)

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from noria.cli.shared.command import JsonOption
+from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.server_options import AllowedHostOption, CorsOption, HostOption
-
-FIRST_PORT: Final = 8601
-HOST: Final = "127.0.0.1"
+from noria.operate.servers.child_settings import FIRST_PORT, HOST, Listening, OperatorTerms
 
 DataDirOption = Annotated[
     Path | None, typer.Option(help="Folder for the child's chain.", show_default="in your data folder")
@@ -48,6 +47,10 @@ class Serving:
     cors_origin: CorsOption = None
     allowed_host: AllowedHostOption = None
     json_output: JsonOption = False
+
+    def listening(self) -> Listening:
+        """Return the server's settings."""
+        return Listening(self.host, self.port, tuple(self.cors_origin or ()), tuple(self.allowed_host or ()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,3 +106,8 @@ class Terms:
             metavar="AMOUNT",
         ),
     ] = "10 NOR"
+
+    def chosen(self) -> OperatorTerms:
+        """Return the operator's settings."""
+        money = amount_option(self.relayer_money, "--message-relayer-money") if self.relayer else None
+        return OperatorTerms(self.bond, self.price, self.commit_seconds, self.confirmations, money)

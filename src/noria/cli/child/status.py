@@ -2,59 +2,45 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
-from dataclasses import asdict, replace
-from typing import Annotated, Final
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import Annotated
 
 import typer
 
-from noria.childchain.client.names import (
-    KnownChild,
-    check_name,
-    find_child,
-    known_children,
-    lookup_child,
-    remember_child,
-)
-from noria.childchain.client.progress import print_step
-from noria.childchain.client.session import final_child, open_replica
+from noria.childchain.client.listing import LISTED_MAX, name_child, read_children
+from noria.childchain.client.names import check_name
 from noria.childchain.client.status import ChildStatus, read_status
-from noria.childchain.hub.views import read_child, read_count
-from noria.childchain.replica.chain import Replica
-from noria.cli.child.session import message_fields, token_fields, transfer_fields
+from noria.cli.child.connection import opened_child
+from noria.cli.child.json_fields import message_fields, token_fields, transfer_fields
+from noria.cli.shared import render
 from noria.cli.shared.child_options import ParentOption
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_access import address_option, connected
-from noria.cli.shared.output import note, show
+from noria.cli.shared.output import Output, note
+from noria.cli.shared.render import Column
 from noria.client.wallet import open_wallet
-from noria.node.logs import configure_logging
 from noria.portal.client.debts import read_debts
 from noria.portal.client.tokens import stuck_transfers
-from noria.portal.status import Debt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
-from noria.primitives.errors import OperationError
 from noria.primitives.formatting import short_amount
 from noria.primitives.text import one_line
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address, Hash32
 
 app = typer.Typer()
-LISTED_MAX: Final = 200
 
 
-@app.command("list", epilog=examples("noria child list"))
-def list_children(parent: ParentOption = None, json_output: JsonOption = False) -> None:
+@command(app, "list", examples=["noria child list"])
+async def list_children(parent: ParentOption = None) -> Output:
     """List the children."""
-    asyncio.run(_list(parent, json_output))
+    return await _list(parent)
 
 
-@app.command(epilog=examples("noria child status shop"))
-def status(
+@command(app, examples=["noria child status shop"])
+async def status(
     child: Annotated[
         str | None, typer.Argument(help="A child's name or number.", metavar="CHILD", show_default="all")
     ] = None,
@@ -62,27 +48,18 @@ def status(
         str | None, typer.Option(help="Account to show.", metavar="ADDRESS", show_default="the wallet")
     ] = None,
     parent: ParentOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Check a child and show your money on it.
 
     Without a child, the command is `noria child list`.
     """
     if child is None:
-        asyncio.run(_list(parent, json_output))
-        return
+        return await _list(parent)
     address = open_wallet(report=note).address if account is None else address_option(account, "--account")
-
-    async def read() -> tuple[ChildStatus, list[Debt], dict[Hash32, str]]:
-        async with _opened(parent, child) as (replica, known):
-            found = await read_status(replica, known, address, time.time())
-            return (
-                found,
-                await read_debts(replica, address),
-                await stuck_transfers(replica.access, found.transfers),
-            )
-
-    found, debts, stuck = asyncio.run(read())
+    async with opened_child(child, parent) as (replica, known):
+        found = await read_status(replica, known, address, time.time())
+        debts = await read_debts(replica, address)
+        stuck = await stuck_transfers(replica.access, found.transfers)
     fields = asdict(found)
     for name in ("bond", "locked", "deposit_room", "price", "balance", "arriving"):
         fields[f"{name}_wei"] = None if (wei := fields.pop(name)) is None else str(wei)
@@ -91,46 +68,27 @@ def status(
     fields["transfers"] = [transfer_fields(each) | {"cause": stuck.get(each.id)} for each in found.transfers]
     fields["owed"] = [each.fields() for each in debts]
     rows = [*_rows(found, stuck), *(("owed", str(each)) for each in debts)]
-    show(json_output, "\n".join(f"{name:<12} {one_line(text)}" for name, text in rows), **fields)
+    return Output(render.fields([(name, one_line(text)) for name, text in rows], width=11), fields)
 
 
-@app.command(epilog=examples("noria child add shop 1 --url http://127.0.0.1:8601"))
-def add(
+@command(app, examples=["noria child add shop 1 --url http://127.0.0.1:8601"])
+async def add(
     name: Annotated[str, typer.Argument(help="What this machine calls the child.", metavar="NAME")],
     number: Annotated[int, typer.Argument(help="The child's number.", metavar="NUMBER", min=1)],
     url: Annotated[str | None, typer.Option(help="The RPC URL of its operator.")] = None,
     parent: ParentOption = None,
-) -> None:
+) -> Output:
     """Remember a name and a URL for a child that runs on another machine."""
-
-    async def remember() -> None:
-        async with connected(parent) as access:
-            child = find_child(access.genesis_root, number)
-            await final_child(access, child)
-        if (other := lookup_child(child.parent, name)) is not None and other.number != number:
-            raise OperationError(
-                f"{name} is already child {other.number}: rename that one, or use another name"
-            )
-        remember_child(replace(child, name=name, url=url or child.url))
-
     check_name(name)
-    asyncio.run(remember())
-    print(f"{name} is child {number}")
+    async with connected(parent) as access:
+        child = await name_child(access, number, name, url)
+    return Output(f"{name} is child {number}", {"name": name, "number": number, "url": child.url})
 
 
 async def read_child_status(parent: str | None, reference: str, account: Address) -> ChildStatus:
     """Rebuild a child from the main chain, and read its state and an account's money."""
-    async with _opened(parent, reference) as (replica, child):
+    async with opened_child(reference, parent) as (replica, child):
         return await read_status(replica, child, account, time.time())
-
-
-@asynccontextmanager
-async def _opened(parent: str | None, reference: str) -> AsyncIterator[tuple[Replica, KnownChild]]:
-    configure_logging("warning")
-    async with connected(parent) as access:
-        child = find_child(access.genesis_root, reference)
-        async with open_replica(access, child, print_step) as replica:
-            yield replica, child
 
 
 def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, str]]:
@@ -171,24 +129,26 @@ def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, s
             yield "stuck", stuck[each.id]
 
 
-async def _list(parent: str | None, json_output: bool) -> None:
+async def _list(parent: str | None) -> Output:
     async with connected(parent) as access:
-        count = await read_count(access)
-        final = await access.finalised_number()
-        names = {each.number: each.name for each in known_children(access.genesis_root)}
-        numbers = sorted({*names, *range(max(count - LISTED_MAX, 0) + 1, count + 1)})
-        states = await asyncio.gather(*(read_child(access, number) for number in numbers))
-    lines = [f"{'number':<8} {'name':<16} {'operator':<42} deposits"]
-    children = []
-    for number, state in zip(numbers, states, strict=True):
-        if state is not None and state.created <= final:
-            name = names.get(number)
-            operator = checksum_address(state.operator) if state.operator else "none"
-            lines.append(f"{number:<8} {name or '-':<16} {operator:<42} {short_amount(state.locked)}")
-            children.append(
-                {"number": number, "name": name, "operator": state.operator, "locked_wei": str(state.locked)}
-            )
+        children, count = await read_children(access)
+    if not children:
+        return Output("this network has no children: run `noria child start NAME`", {"children": []})
+    rows = []
+    entries = []
+    for each in children:
+        operator = checksum_address(each.operator) if each.operator else "none"
+        rows.append((each.number, each.name or "-", operator, short_amount(each.locked)))
+        entries.append(
+            {
+                "number": each.number,
+                "name": each.name,
+                "operator": each.operator,
+                "locked_wei": str(each.locked),
+            }
+        )
+    columns = [Column("number", 8), Column("name", 16), Column("operator", 42), Column("deposits")]
+    text = render.table(columns, rows, gap=1)
     if count > LISTED_MAX:
-        lines.append(f"of {count} children, these are yours and the newest {LISTED_MAX}")
-    text = "\n".join(lines) if children else "this network has no children: run `noria child start NAME`"
-    show(json_output, text, children=children)
+        text += f"\nof {count} children, these are yours and the newest {LISTED_MAX}"
+    return Output(text, {"children": entries})

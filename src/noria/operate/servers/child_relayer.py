@@ -1,4 +1,4 @@
-"""Joins the message relayer to an operator's node, and returns its money at the end. Import it lazily."""
+"""Joins the message relayer to an operator's node, and returns its money at the end."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.names import KnownChild
-from noria.childchain.client.progress import Step, print_step
-from noria.childchain.client.session import Session
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Report, Session
 from noria.childchain.hub.views import has_portal
 from noria.childchain.node.service import ChildNode
 from noria.childchain.replica.chain import Replica
@@ -22,7 +22,7 @@ from noria.primitives.amounts import format_amount
 from noria.primitives.keys import PrivateKey
 
 
-async def hire(node: ChildNode, money: int | None) -> MessageRelayer | None:
+async def hire(node: ChildNode, money: int | None, report: Report) -> MessageRelayer | None:
     """Return the node's relayer with its first `money`, unless that is None or the child has no `Portal`."""
     key = node.config.key
     replica = node.replica
@@ -37,13 +37,15 @@ async def hire(node: ChildNode, money: int | None) -> MessageRelayer | None:
     try:
         await account.fund(node.sender)
     except ChainAccessError as error:
-        print_step(
+        report(
             Step("warning: the message relayer did not get its money", f"{error}; the next start tries again")
         )
     return MessageRelayer(node, account)
 
 
-async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey, folder: Path) -> bool:
+async def dismiss(
+    access: ParentAccess, child: KnownChild, operator: PrivateKey, folder: Path, report: Report
+) -> bool:
     """Move the relayer's money on both chains to the operator. Return False if it cannot pay for that."""
     key = relayer_key(operator, child.number)
 
@@ -59,12 +61,12 @@ async def dismiss(access: ParentAccess, child: KnownChild, operator: PrivateKey,
             if (left := Holdings(replica, key.address).spendable()) >= WITHDRAWAL_MIN_WEI:
                 warning = f"warning: {format_amount(left)} of the message relayer's money stays on the child"
                 remedy = f"send gas money to {checksum_address(key.address)}, and repeat this command"
-                print_step(Step(warning, remedy))
+                report(Step(warning, remedy))
             return False
-        print_step(Step("returning the message relayer's money"))
-        for problem in (await leave(Session(replica, child, key, print_step))).problems:
-            print_step(Step("warning: some of the message relayer's money stays on the child", problem))
+        report(Step("returning the message relayer's money"))
+        for problem in (await leave(Session(replica, child, key, report))).problems:
+            report(Step("warning: some of the message relayer's money stays on the child", problem))
     amount = await spare()
     await parent_sender(access, key).send_call(operator.address, b"", amount, gas=TRANSFER_GAS)
-    print_step(Step(f"the message relayer has returned {format_amount(amount)}"))
+    report(Step(f"the message relayer has returned {format_amount(amount)}"))
     return True

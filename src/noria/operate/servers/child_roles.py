@@ -1,16 +1,14 @@
-"""The steps of ``start``, ``take``, ``follow`` and ``retire``. Import it lazily."""
+"""The roles of a child's node: to create and operate a child, to take it over, to follow it, to retire."""
 
 from __future__ import annotations
 
 import re
 import time
-from contextlib import AsyncExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.client.forcing import USUAL_ROOM
 from noria.childchain.client.names import (
     KnownChild,
     child_folder,
@@ -19,9 +17,11 @@ from noria.childchain.client.names import (
     lookup_child,
     remember_child,
 )
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Report
 from noria.childchain.follower.service import Follower
 from noria.childchain.hub.limits import RATE_MAX, RATE_MIN, Limits
-from noria.childchain.hub.prices import bond_to_take, challenge_deposit, force_fee
+from noria.childchain.hub.prices import bond_to_take, challenge_deposit
 from noria.childchain.hub.views import (
     has_applications,
     has_safeguards,
@@ -36,16 +36,14 @@ from noria.childchain.operator.creation import create_child, created_child, crea
 from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
-from noria.cli.child.node_options import Serving, Terms
-from noria.cli.shared.node_access import amount_option, connected
-from noria.client.providers.node_url import InvalidUrl
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import NoFaucet, faucet
 from noria.execution.chain import TRANSACTION_GAS_CAP
 from noria.operate.servers.child_relayer import dismiss
-from noria.operate.servers.child_server import WaitPrinter, flush, folder_of, print_line, serve, state_of
+from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, folder_of, lines_to, state_of
+from noria.operate.servers.child_settings import OperatorTerms
 from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import exact_amount
+from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
@@ -57,149 +55,153 @@ CHILDREN_SEARCHED: Final = 1_000
 RETIRE_FLUSH_SECONDS: Final = 600.0
 
 
+@dataclass(frozen=True, slots=True)
+class Retirement:
+    """A former operator's wei: its `balance` on the main chain, and what is `remaining` on the child."""
+
+    balance: int
+    remaining: int
+
+
 async def start(
+    access: RpcAccess,
     reference: str,
-    parent: str | None,
     key: PrivateKey,
-    data_dir: Path | None,
-    terms: Terms,
-    serving: Serving,
+    terms: OperatorTerms,
+    server: ChildServer,
     *,
-    rate: int | None,
-    is_new: bool,
+    rate: int | None = None,
+    is_new: bool = False,
 ) -> None:
-    """Create a child unless it exists, and operate it."""
-    relayer_money = _relayer_money(terms)
-    async with connected(parent, pays=True, child=reference) as access:
-        child = lookup_child(access.genesis_root, reference)
-        record = child_folder(access.genesis_root, 0).with_name("creations") / f"{reference}.json"
-        if child is None or (record.exists() and await read_child(access, child.number) is None):
-            parameters = await read_parameters(access)
-            new_rate = await _rate(access, rate)
-            await _policy(access, terms, Limits.of(parameters, new_rate))  # Fail before the bond is paid.
-            bond = _bond(terms, parameters.bond_min_wei)
-            if not record.exists():
-                check_address(serving.host, serving.port or 0)
-                _check_empty(data_dir)
-                if not is_new:
-                    await _check_nothing_to_resume(access, key.address, record.parent)
-                await _provide(access, key.address, bond, "the bond")
-            epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
-            if not (portal := await has_applications(access)):
-                print_line(
+    """Create a child unless it exists, and operate it.
+
+    `rate` is a new child's gas per second. With `is_new`, the account creates a child even if it operates one
+    that has no name on this machine.
+    """
+    child = lookup_child(access.genesis_root, reference)
+    record = child_folder(access.genesis_root, 0).with_name("creations") / f"{reference}.json"
+    if child is None or (record.exists() and await read_child(access, child.number) is None):
+        parameters = await read_parameters(access)
+        new_rate = await _rate(access, rate)
+        await _policy(access, terms, Limits.of(parameters, new_rate))  # Fail before the bond is paid.
+        bond = _bond(terms, parameters.bond_min_wei)
+        if not record.exists():
+            check_address(server.listening.host, server.listening.port or 0)
+            _check_empty(server.data_dir)
+            if not is_new:
+                await _check_nothing_to_resume(access, key.address, record.parent)
+            await _provide(access, key.address, bond, "the bond", server.report)
+        epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
+        if not (portal := await has_applications(access)):
+            server.report(
+                Step(
                     "warning: the child never gets Portal, because this chain has not activated the fork "
                     "`applications`; if you need it, upgrade the network and then start another child"
                 )
-            number = await create_child(
-                access, key, bond, record, WaitPrinter(), epoch_seconds=epoch, rate=new_rate, portal=portal
             )
-            remember_child(child := KnownChild(access.genesis_root, number, reference))
-        state = await state_of(access, child)
-        if state.operator is None:
-            raise OperationError(
-                f"{child.label} has no operator: become it with `noria child take {child.reference}`, or "
-                f"recover a former bond with `noria child retire {child.reference}`"
-            )
-        if state.operator != key.address:
-            raise OperationError(
-                f"{checksum_address(state.operator)} operates {child.label}, and this account is "
-                f"{checksum_address(key.address)}: use the operator's key, or `noria child follow`"
-            )
-        if terms.bond is not None and amount_option(terms.bond, "--bond") != state.bond:
-            print_line(f"warning: the bond stays {exact_amount(state.bond)}; --bond applies to a new child")
-        limits = await read_limits(access, child.number)
-        if rate not in (None, limits.rate):
-            print_line(
-                f"warning: the rate stays {limits.rate:,} gas per second; --rate applies to a new child"
-            )
-        policy = await _policy(access, terms, limits)
-        await serve(access, child, _operator_config(child, data_dir, key, policy), serving, relayer_money)
+        number = await create_child(
+            access,
+            key,
+            bond,
+            record,
+            WaitReporter(server.report),
+            epoch_seconds=epoch,
+            rate=new_rate,
+            portal=portal,
+        )
+        remember_child(child := KnownChild(access.genesis_root, number, reference))
+    state = await state_of(access, child)
+    if state.operator is None:
+        raise OperationError(
+            f"{child.label} has no operator: become it with `noria child take {child.reference}`, or "
+            f"recover a former bond with `noria child retire {child.reference}`"
+        )
+    if state.operator != key.address:
+        raise OperationError(
+            f"{checksum_address(state.operator)} operates {child.label}, and this account is "
+            f"{checksum_address(key.address)}: use the operator's key, or `noria child follow`"
+        )
+    if terms.bond is not None and _amount(terms.bond, "--bond") != state.bond:
+        server.report(
+            Step(f"warning: the bond stays {exact_amount(state.bond)}; --bond applies to a new child")
+        )
+    limits = await read_limits(access, child.number)
+    if rate not in (None, limits.rate):
+        server.report(
+            Step(f"warning: the rate stays {limits.rate:,} gas per second; --rate applies to a new child")
+        )
+    policy = await _policy(access, terms, limits)
+    config = _operator_config(child, server.data_dir, key, policy)
+    await server.serve(access, child, config, terms.relayer_money)
 
 
 async def take(
-    reference: str, parent: str | None, key: PrivateKey, data_dir: Path | None, terms: Terms, serving: Serving
+    access: RpcAccess, reference: str, key: PrivateKey, terms: OperatorTerms, server: ChildServer
 ) -> None:
     """Become a child's operator, and operate it."""
-    relayer_money = _relayer_money(terms)
-    async with connected(parent, pays=True, child=reference) as access:
-        child = find_child(access.genesis_root, reference)
-        policy = await _policy(access, terms, await read_limits(access, child.number))
-        config = _operator_config(child, data_dir, key, policy)
-        if (state := await state_of(access, child)).operator != key.address:
-            check_address(serving.host, serving.port or 0)
-            bond = _bond(terms, bond_to_take(await read_parameters(access), state.locked))
-            returning = state.bond if state.bond_owner == key.address else 0
-            returning += await read_owed(access, key.address)
-            await _provide(access, key.address, max(bond - returning, 0), "the bond")
-            sender = parent_sender(access, key)
-            async with await Replica.open(access, child.number, config.folder) as replica:
-                follower = Follower(replica, sender, report=print_line, clock=time.time)
-                try:
-                    await take_over(follower, sender, bond, WaitPrinter())
-                finally:
-                    await follower.close()
-        await serve(access, child, config, serving, relayer_money)
+    child = find_child(access.genesis_root, reference)
+    policy = await _policy(access, terms, await read_limits(access, child.number))
+    config = _operator_config(child, server.data_dir, key, policy)
+    if (state := await state_of(access, child)).operator != key.address:
+        check_address(server.listening.host, server.listening.port or 0)
+        bond = _bond(terms, bond_to_take(await read_parameters(access), state.locked))
+        returning = state.bond if state.bond_owner == key.address else 0
+        returning += await read_owed(access, key.address)
+        await _provide(access, key.address, max(bond - returning, 0), "the bond", server.report)
+        sender = parent_sender(access, key)
+        async with await Replica.open(access, child.number, config.folder) as replica:
+            follower = Follower(replica, sender, report=lines_to(server.report), clock=time.time)
+            try:
+                await take_over(follower, sender, bond, WaitReporter(server.report))
+            finally:
+                await follower.close()
+    await server.serve(access, child, config, terms.relayer_money)
 
 
 async def follow(
-    reference: str,
-    parent: str | None,
-    key: PrivateKey | None,
-    data_dir: Path | None,
-    operator: str | None,
-    serving: Serving,
+    access: RpcAccess, reference: str, key: PrivateKey | None, upstream: RpcAccess | None, server: ChildServer
 ) -> None:
-    """Follow a child. With a key, challenge false blocks and prove true ones."""
-    with bad_argument(InvalidUrl, prefix="--operator "):
-        upstream = None if operator is None else RpcAccess(operator)
-    async with connected(parent, pays=key is not None, child=reference) as access, AsyncExitStack() as stack:
-        if upstream is not None:
-            stack.push_async_callback(upstream.close)
-        child = find_child(access.genesis_root, reference)
-        await state_of(access, child)
-        if key is not None:
-            deposit = challenge_deposit((await access.head()).base_fee)
-            await _provide(access, key.address, deposit, "a challenge")
-        folder = folder_of(child, data_dir, "follower")
-        config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream)
-        await serve(access, child, config, serving)
+    """Follow a child. With a key, challenge false blocks and prove true ones.
+
+    `upstream` is the operator's RPC, which supplies uncommitted blocks and takes transactions.
+    """
+    child = find_child(access.genesis_root, reference)
+    await state_of(access, child)
+    if key is not None:
+        deposit = challenge_deposit((await access.head()).base_fee)
+        await _provide(access, key.address, deposit, "a challenge", server.report)
+    folder = folder_of(child, server.data_dir, "follower")
+    config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream)
+    await server.serve(access, child, config)
 
 
-async def retire(reference: str, parent: str | None, key: PrivateKey, data_dir: Path | None) -> None:
-    """Commit the last blocks, resign, and collect the bond."""
-    async with connected(parent, pays=True, child=reference) as access:
-        child = find_child(access.genesis_root, reference)
-        account = checksum_address(key.address)
-        state = await state_of(access, child)
-        if state.bond_owner != key.address and not await read_owed(access, key.address):
-            if await dismiss(access, child, key, folder_of(child, data_dir, "operator")):
-                return
-            raise OperationError(
-                f"{account} has no bond on {child.label}: it was returned or slashed, or another key has it"
-            )
-        policy = await _policy(access, Terms(), await read_limits(access, child.number))
-        config = _operator_config(child, data_dir, key, policy)
-        async with open_child(access, config, print_line) as node:
-            assert node.sender is not None
-            assert node.operator is not None
-            if not await flush(node, RETIRE_FLUSH_SECONDS):
-                reason = (
-                    node.problem or node.operator.committer.problem or f"{account} may lack money for gas"
-                )
-                raise OperationError(f"the last blocks are not committed, so repeat this command: {reason}")
-            await recover_bond(node.follower, node.sender, WaitPrinter())
-            left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
-        await dismiss(access, child, key, config.folder)
-        print(f"Retired from {child.label}: {account} has {exact_amount(await access.balance(key.address))}")
-        if left:
-            print(remainder(left, (await access.head()).base_fee, child.reference))
+async def retire(
+    access: RpcAccess, child: KnownChild, key: PrivateKey, data_dir: Path | None, report: Report
+) -> Retirement | None:
+    """Commit the last blocks, resign, and collect the bond and the message relayer's money.
 
-
-def remainder(wei: int, base_fee: int, reference: str) -> str:
-    """Describe a balance on the child. Advise ``leave`` only if that would withdraw it."""
-    if wei <= force_fee(USUAL_ROOM, base_fee):
-        return f"{exact_amount(wei)} stays on the child, less than a withdrawal costs"
-    return f"{exact_amount(wei)} remain on the child: run `noria child leave {reference}`"
+    Return None if the account had no bond left, so that only the message relayer's money has returned.
+    """
+    account = checksum_address(key.address)
+    state = await state_of(access, child)
+    if state.bond_owner != key.address and not await read_owed(access, key.address):
+        if await dismiss(access, child, key, folder_of(child, data_dir, "operator"), report):
+            return None
+        raise OperationError(
+            f"{account} has no bond on {child.label}: it was returned or slashed, or another key has it"
+        )
+    policy = await _policy(access, OperatorTerms(), await read_limits(access, child.number))
+    config = _operator_config(child, data_dir, key, policy)
+    async with open_child(access, config, lines_to(report)) as node:
+        assert node.sender is not None
+        assert node.operator is not None
+        if not await flush(node, RETIRE_FLUSH_SECONDS, report):
+            reason = node.problem or node.operator.committer.problem or f"{account} may lack money for gas"
+            raise OperationError(f"the last blocks are not committed, so repeat this command: {reason}")
+        await recover_bond(node.follower, node.sender, WaitReporter(report))
+        left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
+    await dismiss(access, child, key, config.folder, report)
+    return Retirement(await access.balance(key.address), left)
 
 
 def _operator_config(
@@ -210,8 +212,8 @@ def _operator_config(
     )
 
 
-async def _policy(access: RpcAccess, terms: Terms, limits: Limits) -> Policy:
-    price = None if terms.price is None else amount_option(terms.price, "--price")
+async def _policy(access: RpcAccess, terms: OperatorTerms, limits: Limits) -> Policy:
+    price = None if terms.price is None else _amount(terms.price, "--price")
     force_seconds = (await read_parameters(access)).force_seconds
     policy = Policy.of(force_seconds, terms.commit_seconds, price, lag_seconds=limits.lag_seconds)
     if (text := terms.confirmations) is None:
@@ -232,12 +234,13 @@ async def _rate(access: RpcAccess, rate: int | None) -> int | None:
     return None
 
 
-def _relayer_money(terms: Terms) -> int | None:
-    return amount_option(terms.relayer_money, "--message-relayer-money") if terms.relayer else None
+def _amount(text: str, option: str) -> Wei:
+    with bad_argument(ValueError, prefix=f"{option}: "):
+        return parse_amount(text)
 
 
-def _bond(terms: Terms, least: int) -> int:
-    bond = least if terms.bond is None else amount_option(terms.bond, "--bond")
+def _bond(terms: OperatorTerms, least: int) -> int:
+    bond = least if terms.bond is None else _amount(terms.bond, "--bond")
     if bond < least:
         raise BadArgument(f"--bond: {exact_amount(bond)} is too little; the hub needs {exact_amount(least)}")
     return bond
@@ -269,13 +272,13 @@ async def _check_nothing_to_resume(access: RpcAccess, account: Address, records:
             )
 
 
-async def _provide(access: RpcAccess, account: Address, amount: int, purpose: str) -> None:
+async def _provide(access: RpcAccess, account: Address, amount: int, purpose: str, report: Report) -> None:
     """Make sure that the account has `amount` and gas for two proofs, from the faucet if there is one."""
     gas = 2 * TRANSACTION_GAS_CAP * (2 * (await access.head()).base_fee + await access.tip())
     if (balance := await access.balance(account)) >= amount + gas:
         return
     missing = Wei(amount + max(gas, FAUCET_SPARE_WEI) - balance)
-    print_line(f"asking the network's faucet for {exact_amount(missing)}: the account cannot pay {purpose}")
+    report(Step(f"asking the network's faucet for {exact_amount(missing)}: the account cannot pay {purpose}"))
     try:
         await faucet(access, account, missing)
     except NoFaucet:

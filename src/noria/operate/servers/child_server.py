@@ -1,18 +1,17 @@
-"""The process around a child's node: signals, the RPC server and the output. Import it lazily."""
+"""The process around a child's node: its event loop, its signals and its RPC server."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import gc
-import json
 import os
 import signal
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 import uvloop
@@ -20,18 +19,17 @@ import uvloop
 from noria._core import StoreLocked
 from noria.bindings.access import Head
 from noria.childchain.client.names import KnownChild, child_folder, remember_child
-from noria.childchain.client.progress import Step, print_step
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Report
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
-from noria.cli.child.node_options import FIRST_PORT, Serving
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
 from noria.operate.servers.child_relayer import hire
+from noria.operate.servers.child_settings import FIRST_PORT, Listening
 from noria.operate.version import client_version
 from noria.portal.relayer.service import MessageRelayer
-from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import format_amount
 from noria.primitives.concurrency.background import race
 from noria.primitives.error_text import describe
 from noria.primitives.errors import BadArgument, OperationError
@@ -48,47 +46,45 @@ OWNER_SECONDS: Final = 0.5
 COLLECTION_OBJECTS: Final = 20_000
 """Allocations between garbage collections. Most transactions are freed before then."""
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+_T = TypeVar("_T")
 
 
-class WaitPrinter:
-    """Prints a wait whenever its step or reason changes."""
+class WaitReporter:
+    """Reports a wait whenever its step or reason changes."""
 
-    def __init__(self) -> None:
+    def __init__(self, report: Report) -> None:
+        self._report = report
         self._shown = ("", "")
 
     def __call__(self, wait: Wait, head: Head) -> None:
-        """Print a wait whose end refers to the time of `head`."""
+        """Report a wait whose end refers to the time of `head`."""
         if (wait.step, wait.reason) != self._shown:
             self._shown = (wait.step, wait.reason)
-            print_step(Step(*self._shown, None if wait.ends is None else wait.ends - head.timestamp))
+            self._report(Step(*self._shown, None if wait.ends is None else wait.ends - head.timestamp))
 
 
-def print_line(text: str) -> None:
-    """Print progress on standard error."""
-    print_step(Step(text))
-
-
-def run(command: Coroutine[Any, Any, None], log_level: str, owner: int | None = None) -> None:
-    """Run a command. It is terminated if `owner` is given and ceases to be the parent process."""
+def run(role: Coroutine[Any, Any, _T], log_level: str, owner: int | None = None) -> _T:
+    """Run a node's coroutine. It is terminated if `owner` is given and ceases to be the parent process."""
 
     async def watch_owner() -> None:
         while os.getppid() == owner:
             await asyncio.sleep(OWNER_SECONDS)
         signal.raise_signal(signal.SIGTERM)
 
-    async def main() -> None:
+    async def main() -> _T:
         watcher = None if owner is None else asyncio.create_task(watch_owner())
-        await command
+        result = await role
         if watcher is not None:
             watcher.cancel()
+        return result
 
     try:
         configure_logging(log_level)
     except ValueError as error:
-        command.close()
+        role.close()
         raise BadArgument(str(error)) from None
     try:
-        uvloop.run(main())
+        return uvloop.run(main())
     except StoreLocked as error:
         raise OperationError(
             f"this child's node is already running, so stop it first: {describe(error)}"
@@ -110,69 +106,95 @@ async def state_of(access: RpcAccess, child: KnownChild) -> ChildState:
     return state
 
 
-async def serve(
-    access: RpcAccess,
-    child: KnownChild,
-    config: ChildConfig,
-    serving: Serving,
-    relayer_money: int | None = None,
-) -> None:
-    """Run a node and its RPC server until a signal arrives. With `relayer_money`, also run the relayer."""
-    loop = asyncio.get_running_loop()
-    stop = asyncio.Event()
-    async with open_child(access, config, print_line) as node:
-        relayer = await hire(node, relayer_money)
-        server = await _listen(node, child, serving)
-        try:
+def lines_to(report: Report) -> Callable[[str], None]:
+    """Return a callback that reports each of a node's lines as a step."""
+    return lambda line: report(Step(line))
+
+
+@dataclass(frozen=True, slots=True)
+class RunningChild:
+    """A node that has begun to listen. `parent` is the URL of its main-chain node."""
+
+    node: ChildNode
+    child: KnownChild
+    server: RpcServer
+    parent: str
+    relayer: MessageRelayer | None
+
+
+@dataclass(frozen=True, slots=True)
+class ChildServer:
+    """Where a child's node listens and stores its chain, and whom it tells of its progress."""
+
+    listening: Listening
+    data_dir: Path | None
+    report: Report
+    on_ready: Callable[[RunningChild], None]
+
+    async def serve(
+        self, access: RpcAccess, child: KnownChild, config: ChildConfig, relayer_money: int | None = None
+    ) -> None:
+        """Run a node and its RPC until a signal arrives. `relayer_money` adds the message relayer."""
+        loop = asyncio.get_running_loop()
+        stop = asyncio.Event()
+        async with open_child(access, config, lines_to(self.report)) as node:
+            relayer = await hire(node, relayer_money, self.report)
+            server = await _listen(node, child, self.listening)
+            try:
+                if node.operator is not None:
+                    remember_child(replace(child, url=server.http_url))
+                for number in _SIGNALS:
+                    loop.add_signal_handler(number, stop.set)
+                gc.freeze()  # Otherwise each full collection under load walks all imported modules.
+                gc.set_threshold(COLLECTION_OBJECTS)
+                self.on_ready(RunningChild(node, child, server, access.url, relayer))
+                await (node.run(stop) if relayer is None else race(node.run(stop), relayer.run()))
+            finally:
+                # Let a second Ctrl-C interrupt the graceful shutdown.
+                for number in _SIGNALS:
+                    loop.remove_signal_handler(number)
+                await server.stop()
             if node.operator is not None:
-                remember_child(replace(child, url=server.http_url))
-            for number in _SIGNALS:
-                loop.add_signal_handler(number, stop.set)
-            gc.freeze()  # Otherwise each full collection under load walks all imported modules.
-            gc.set_threshold(COLLECTION_OBJECTS)
-            _announce(node, child, server, access.url, serving, relayer)
-            await (node.run(stop) if relayer is None else race(node.run(stop), relayer.run()))
-        finally:
-            # Let a second Ctrl-C interrupt the graceful shutdown.
-            for number in _SIGNALS:
-                loop.remove_signal_handler(number)
-            await server.stop()
-        if node.operator is not None:
-            await _stop_operating(node, child)
+                await _stop_operating(node, child, self.report)
 
 
-async def flush(node: ChildNode, seconds: float) -> bool:
+async def flush(node: ChildNode, seconds: float, report: Report) -> bool:
     """Commit the operator's remaining blocks, and return whether that succeeded in time."""
     if node.chain.head.hash != node.safe():
-        print_step(Step("committing the last blocks", "only this machine has them", seconds))
+        report(Step("committing the last blocks", "only this machine has them", seconds))
     with suppress(TimeoutError):
         await asyncio.wait_for(node.flush(), seconds)
         return True
     return False
 
 
-async def _stop_operating(node: ChildNode, child: KnownChild) -> None:
-    if not await flush(node, FLUSH_SECONDS):
-        print_line("warning: some blocks are not committed; the next start commits them")
+async def _stop_operating(node: ChildNode, child: KnownChild, report: Report) -> None:
+    if not await flush(node, FLUSH_SECONDS, report):
+        report(Step("warning: some blocks are not committed; the next start commits them"))
     terms = node.replica.terms
     if node.state and node.sender and node.state.bond_owner == node.sender.address:
-        print_line(
-            "stopped, but the bond is still at stake: start again within "
-            f"{format_duration(min(terms.force_seconds, terms.answer_seconds))}, or recover it with "
-            f"`noria child retire {child.reference}`"
+        report(
+            Step(
+                "stopped, but the bond is still at stake: start again within "
+                f"{format_duration(min(terms.force_seconds, terms.answer_seconds))}, or recover it with "
+                f"`noria child retire {child.reference}`"
+            )
         )
 
 
-async def _listen(node: ChildNode, child: KnownChild, serving: Serving) -> RpcServer:
+async def _listen(node: ChildNode, child: KnownChild, listening: Listening) -> RpcServer:
     # Wallets remember the operator's URL.
     previous = urlsplit(child.url).port if child.url and node.operator else None
-    ports = [*([previous] if previous else []), *PORTS] if serving.port is None else [serving.port]
+    ports = [*([previous] if previous else []), *PORTS] if listening.port is None else [listening.port]
     backend = Backend(node.chain, client_version(), finality=node, child=node, name=child.name)
     registry = child_registry()
-    origins = tuple(serving.cors_origin or ())
-    hosts = tuple(serving.allowed_host or ())
     while True:
-        config = RpcConfig(host=serving.host, port=ports.pop(0), cors_origins=origins, allowed_hosts=hosts)
+        config = RpcConfig(
+            host=listening.host,
+            port=ports.pop(0),
+            cors_origins=listening.cors_origins,
+            allowed_hosts=listening.allowed_hosts,
+        )
         server = RpcServer(backend, config, registry)
         try:
             await server.start()
@@ -181,33 +203,3 @@ async def _listen(node: ChildNode, child: KnownChild, serving: Serving) -> RpcSe
                 raise
         else:
             return server
-
-
-def _announce(
-    node: ChildNode,
-    child: KnownChild,
-    server: RpcServer,
-    parent: str,
-    serving: Serving,
-    relayer: MessageRelayer | None,
-) -> None:
-    account = node.replica.history.operator
-    chain_id = node.chain.engine.chain_id
-    operator = None if account is None else checksum_address(account)
-    if serving.json_output:
-        facts = {"name": child.name, "child": child.number, "chain_id": chain_id, "url": server.http_url}
-        print(json.dumps({**facts, "parent": parent, "operator": operator}), flush=True)
-        return
-    rows = {
-        "Child": f"{child.name} (number {child.number})" if child.name else f"number {child.number}",
-        "Chain id": chain_id,
-        "Parent": parent,
-        "Operator": operator or "none",
-        "Bond": node.state and format_amount(node.state.bond),
-        "Price": node.operator and f"{format_amount(node.operator.price, 'gwei')} per gas",
-        "Relayer": relayer and checksum_address(relayer.address),
-        "Head": f"block {node.chain.head.number}",
-        "Storage": node.config.folder,
-    }
-    print("\n".join(f"{name:<10} {value}" for name, value in rows.items() if value))
-    print(f"Listening on {server.listening}", flush=True)

@@ -5,13 +5,19 @@ A `Letter` is the contracts' name for a cross-chain message.
 
 from __future__ import annotations
 
-from noria.bindings.access import CallReverted, ChainAccess
+from functools import partial
+
+from noria.bindings.access import CallReverted, ChainAccess, ParentAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal import calls, views
 from noria.bindings.portal.letters import MAIN
 from noria.bindings.trials import try_call
+from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.errors import ChildError
+from noria.childchain.client.names import KnownChild
+from noria.childchain.client.payments import reach_operator, sign_payment, submit
 from noria.childchain.client.recipients import keyless_danger
+from noria.childchain.genesis import child_chain_id
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.replica.chain import Replica
 from noria.execution.system_contracts import PORTAL
@@ -19,6 +25,7 @@ from noria.portal.diagnosis import UPGRADE
 from noria.portal.status import Debt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Wei
 
 
@@ -58,3 +65,23 @@ async def plan_collection(
             "its owner can name another recipient with --to or `collectTo`"
         ) from None
     return amount, call
+
+
+async def collect_on_main(
+    main: ParentAccess, key: PrivateKey, who: Address, to: Address | None = None
+) -> Wei:
+    """Have the main chain's `Portal` pay what it owes `who`, to `who` or `to`. Return the amount."""
+    amount, call = await plan_collection(main, key.address, who, to)
+    if amount:
+        await parent_sender(main, key).send_call(PORTAL, call)
+    return amount
+
+
+async def collect_on_child(main: ChainAccess, child: KnownChild, key: PrivateKey, who: Address) -> Wei:
+    """Have a child's `Portal` pay what it owes `who`, through the operator. Return the amount."""
+    async with reach_operator(child, child_chain_id(main.chain_id, child.number)) as operator:
+        amount, call = await plan_collection(operator, key.address, who, None)
+        if amount:
+            sign = partial(sign_payment, operator, key, PORTAL, 0, call)
+            await submit(operator, await sign(), sign)
+        return amount

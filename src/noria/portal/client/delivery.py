@@ -24,10 +24,11 @@ from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client import forcing
 from noria.childchain.client.claims import COMMIT_SECONDS, OPERATOR_FIRST_SECONDS, advance_claim
 from noria.childchain.client.errors import ChildError, NoRoom
+from noria.childchain.client.names import known_children
 from noria.childchain.client.payments import reach_operator, send_payment, sign_payment
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report, Session
-from noria.childchain.client.tokens import read_tokens
+from noria.childchain.client.tokens import Transfer, read_tokens
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.periods import force_end
@@ -41,6 +42,7 @@ from noria.portal.steps import portal_call, reach_time
 from noria.portal.tracking import locate
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Hash32
@@ -97,6 +99,22 @@ async def deliver(
 
     delivery.is_patient = wait and not forced
     return await session.until(advance, LEAVER_DUTIES)
+
+
+async def complete_transfer(session: Session, transfer: Transfer, *, forced: bool = False) -> Status:
+    """`deliver` tokens that were just sent. It first reports how to continue after an interruption."""
+    command = transfer.command(session.child.reference)
+    session.report(Step(f"sent {transfer}", f"after an interruption, continue with {command}"))
+    return await deliver(session, transfer.id, forced=forced)
+
+
+async def child_concerned(main: ParentAccess, id: Hash32) -> int | Status:
+    """Return the number of the child that an id concerns, or its status if it concerns none."""
+    if (status := await locate(id, {MAIN: main})) is not None:
+        return status.chain or status.home or status
+    if len(known := known_children(main.genesis_root)) == 1:
+        return known[0].number
+    raise OperationError("the main chain does not know this id: name its child with --child")
 
 
 async def deliver_on_main(
@@ -210,8 +228,10 @@ class _Delivery:
 
     async def _other_ways(self, letter: Letter, relayer: Address) -> str:
         if await has_repairs(self._session.access, letter.target):
-            way = (f"Only its message relayer, {checksum_address(relayer)}, can resend the answer "
-"without the callback")
+            way = (
+                f"Only its message relayer, {checksum_address(relayer)}, can resend the answer "
+                "without the callback"
+            )
         else:
             way = f"Resending the answer without its callback needs {UPGRADE}"
         if Action.EXPIRE in self._too_heavy:

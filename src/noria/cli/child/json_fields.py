@@ -1,0 +1,39 @@
+"""Withdrawals, tokens and transfers as the commands' JSON shows them."""
+
+from __future__ import annotations
+
+from noria.childchain.client.claims import Claim
+from noria.childchain.client.tokens import Token, Transfer
+from noria.childchain.messages import Message
+
+
+def message_fields(message: Message) -> dict[str, object]:
+    """Describe a withdrawal."""
+    return {
+        "index": message.index,
+        "chain": message.chain,
+        "recipient": message.to,
+        "wei": str(message.value),
+    }
+
+
+def token_fields(token: Token, amount: int) -> dict[str, object]:
+    """Describe an amount of a token. `units` counts its smallest unit."""
+    return {
+        "token": token.address,
+        "child_token": token.child_address,
+        "symbol": token.symbol,
+        "decimals": token.decimals,
+        "units": str(amount),
+    }
+
+
+def transfer_fields(transfer: Transfer) -> dict[str, object]:
+    """Describe a token transfer."""
+    fields = {"id": transfer.id, "chain": transfer.target, "recipient": transfer.recipient}
+    return fields | token_fields(transfer.token, transfer.amount)
+
+
+def claim_fields(claim: Claim) -> dict[str, object]:
+    """Describe a claim."""
+    return message_fields(claim.message) | {"transaction": claim.transaction}

@@ -1,0 +1,42 @@
+"""The choices of those who run a child's node. This module imports no node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+FIRST_PORT: Final = 8601
+HOST: Final = "127.0.0.1"
+
+
+@dataclass(frozen=True, slots=True)
+class Listening:
+    """Where a node serves its RPC. The default port is the previous one, else the first free one."""
+
+    host: str = HOST
+    port: int | None = None
+    cors_origins: tuple[str, ...] = ()
+    allowed_hosts: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class OperatorTerms:
+    """An operator's choices. The defaults depend on the main chain.
+
+    Attributes
+    ----------
+    bond, price
+        The bond and the tip per gas, with their units: ``"5000 NOR"``.
+    commit_seconds
+        The longest wait of a block for its commit.
+    confirmations
+        The main-chain blocks to wait before the child takes a message: digits, or ``"final"``.
+    relayer_money
+        The wei that the message relayer gets once. None runs no message relayer.
+    """
+
+    bond: str | None = None
+    price: str | None = None
+    commit_seconds: float | None = None
+    confirmations: str | None = None
+    relayer_money: int | None = None
