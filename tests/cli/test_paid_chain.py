@@ -142,7 +142,7 @@ def test_the_chain_is_named_before_any_payment(
     # A job would refuse this chain, which has no miners, before it pays.
     monkeypatch.setattr("noria.client.job.setup.DEV_CHAIN_ID", None)
     for module in ("ask", "publish"):
-        monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", lambda *_, **__: None)
+        monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", AsyncMock())
     words, head = shlex.split(" ".join(command)), rpc(dev.url, "eth_blockNumber")
     outcome = noria_here(capsys, *words, "--node", dev.url)
     assert f"error: chain: {'child shop of ' if 'shop' in words else ''}" in outcome.stderr, outcome

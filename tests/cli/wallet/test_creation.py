@@ -1,6 +1,7 @@
 """Only a command that can succeed with a new account creates a wallet."""
 
 import shlex
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -69,7 +70,7 @@ WITHOUT_WALLET = {
 """They sign nothing, or with the key of a miner or a node."""
 
 
-async def give_up(node):
+async def give_up(node, report):
     raise OperationError("no node answers")
 
 
@@ -81,9 +82,9 @@ def run(files, no_node, tmp_path, capsys, monkeypatch):  # noqa: F811
     monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "farmer"))
     monkeypatch.setattr("logging.basicConfig", lambda **_: None)
     monkeypatch.setattr("noria.operate.servers.child_server.run", lambda command, *_: command.close())
-    monkeypatch.setattr("noria.cli.oracle.serve._await_node", give_up)
+    monkeypatch.setattr("noria.cli.oracle.serve.await_node", give_up)
     for module in ("ask", "publish"):
-        monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", lambda *_, **__: None)
+        monkeypatch.setattr(f"noria.cli.oracle.{module}.check_source", AsyncMock())
     return lambda command, words: noria_here(capsys, *shlex.split(f"{command} {words}".replace(SIGNED, "")))
 
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from noria.cli.oracle import listing
-from noria.oracle.client import names
+from noria.oracle.client import names, survey
 from noria.oracle.client.trust import Seats, draw_chances
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR, ZERO_HASH
@@ -43,7 +43,7 @@ async def test_the_list_survives_hostile_feeds(world, monkeypatch):
     await world.chain.open(FeedDefinition(rubbish, b"", TERMS), NOR)
     for title in (b"hidden", b"\x1b[2J\xff\ntrust      perfect"):
         await world.chain.open(FeedDefinition(ZERO_HASH, title, TERMS, (world.key.address,)))
-    monkeypatch.setattr(listing, "NEWEST_LISTED", 1)
+    monkeypatch.setattr(survey, "NEWEST_LISTED", 1)
     text = await world.succeed("list")
     assert not re.search(r"\x1b|\ntrust +perfect|hidden", text)
     for words in ("is invalid", "2 of 3 feeds", "3 of the 4 reporters", "4 are new", "fewer than 100 seats"):

@@ -1,5 +1,6 @@
 """A firm's API key stays on its machine, and its feed takes exactly the pages that are fresh enough."""
 
+import asyncio
 import time
 from functools import partial
 from pathlib import Path
@@ -48,7 +49,7 @@ def new(site, capsys):
 def first_check(**options):
     """Check a source as `serve` does before it opens the feed."""
     source = build_source({**FIELDS, "get": [{"url": f"{URL}?key={KEY}", "path": "$.last"}]})
-    return check_source(source, b"", CheckOptions(), trusted=True, **options)
+    return asyncio.run(check_source(source, b"", CheckOptions(), trusted=True, **options))
 
 
 def test_a_private_source_shows_neither_key_nor_host(new):

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
+from noria.cli.oracle.account import INTERRUPTED, paying_account
 from noria.cli.oracle.loading import ComputationOptions, InputOption, load_source, read_input
-from noria.cli.oracle.session import run_as, run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions
 from noria.cli.oracle.trial import check_source
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import NodeOption, amount_option
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show
-from noria.oracle.client.account import OracleAccount
+from noria.cli.shared.node_access import NodeOption, amount_option, connected
+from noria.cli.shared.output import Output, interruptible, note
 from noria.oracle.client.requests import await_answer, request_number, send_request, show_answer
 from noria.oracle.client.trust import require_panel
 from noria.oracle.descriptions import published_document
@@ -25,14 +22,18 @@ from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import HASH_BYTES, Hash32
 
-EXAMPLES: Final = examples(
-    "noria oracle ask weather.json --arg city=Berlin",
-    "noria oracle ask damage.py:price --arg mm=12 --arg crop=wheat",
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria oracle ask weather.json --arg city=Berlin",
+        "noria oracle ask damage.py:price --arg mm=12 --arg crop=wheat",
+    ],
+    interrupted=INTERRUPTED,
 )
-
-
-@with_groups
-def ask(
+async def ask(
     *,
     reference: Annotated[
         str, typer.Argument(help="A source as for `publish`, or a published one's name.", metavar="FILE|NAME")
@@ -47,42 +48,39 @@ def ask(
     checks: CheckOptions,
     keys: KeyOptions,
     node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Ask the panel once. The source and the arguments become public."""
     limit = amount_option(max_price, "--max-price")
-    source = _find_source(reference, fields, node)
+    source = await _find_source(reference, fields, node)
     args = read_input(source, arg, whole)
-    check_source(source, args, checks)
-
-    async def request(account: OracleAccount) -> None:
+    await check_source(source, args, checks)
+    async with paying_account(keys.key(create=True), node) as account:
         await require_panel(account.access)
         sent = await send_request(account, source, args, limit)
         if wait == 0:
-            show(json_output, str(request_number(sent)), id=request_number(sent))
-            return
+            return Output(str(request_number(sent)), {"id": request_number(sent)})
         answer = await await_answer(account, sent, wait)
-        shown = show_answer(source, answer)
-        if answer.error:
-            raise OperationError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
-        note(f"check the answer with `noria oracle verify {answer.id}`")
-        if source.returns == "text":
-            text = answer.answer.decode(errors="replace")
-            show(json_output, shown, id=answer.id, answer=text, data=answer.answer)
-        else:
-            value = str(int.from_bytes(answer.answer, signed=True))
-            show(json_output, shown, id=answer.id, value=value, decimals=source.decimals)
-
-    run_as(keys.key(create=True), node, request)
+    shown = show_answer(source, answer)
+    if answer.error:
+        raise OperationError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")
+    note(f"check the answer with `noria oracle verify {answer.id}`")
+    if source.returns == "text":
+        text = answer.answer.decode(errors="replace")
+        return Output(shown, {"id": answer.id, "answer": text, "data": answer.answer})
+    value = str(int.from_bytes(answer.answer, signed=True))
+    return Output(shown, {"id": answer.id, "value": value, "decimals": source.decimals})
 
 
-def _find_source(reference: str, fields: ComputationOptions, node: str | None) -> SourceDocument:
+async def _find_source(reference: str, fields: ComputationOptions, node: str | None) -> SourceDocument:
     if not reference.startswith("0x") or "." in reference:
-        return load_source(reference, fields)
+        with interruptible():
+            return load_source(reference, fields)
     if fields.given():
         raise BadArgument("a published source never changes: remove the options that set its fields")
     with bad_argument(ValueError, prefix="not a source's name, as `noria oracle publish` prints it: "):
         name = Hash32(parse_data(reference.strip(), size=HASH_BYTES))
-    if (source := run_on_node(node, lambda access: published_document(access, name))) is None:
+    async with connected(node) as access:
+        source = await published_document(access, name)
+    if source is None:
         raise OperationError(f"this chain has no valid source named {reference}: give the source's file")
     return source

@@ -23,10 +23,6 @@ PANEL_EVERY_SECONDS: Final = 60
 HEARTBEAT_SECONDS: Final = 3600
 SLACK_SECONDS: Final = 120
 """Least time that the default maximum age leaves for a heartbeat's report."""
-REVERTS: Final = (
-    "reads revert without a fresh report, so a contract that expects 0 then, as Aave does, never reaches its "
-    "fallback price: give it ZeroWhenStale.vy from `noria example oracle`"
-)
 
 FeedArgument = Annotated[str, typer.Argument(help="A feed's address, or its title.", metavar="FEED")]
 TitleOption = Annotated[

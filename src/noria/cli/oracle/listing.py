@@ -2,74 +2,61 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterator
 from dataclasses import asdict
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-from noria.bindings.access import ChainAccessError
-from noria.cli.oracle.descriptions import conclusion, describe_money, describe_terms, money_warning, table
-from noria.cli.oracle.session import run_on_node
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import NodeOption
-from noria.cli.shared.output import note, show
-from noria.client.providers.rpc_access import RpcAccess
-from noria.oracle.client.clock import chain_now
-from noria.oracle.client.errors import OracleError
+from noria.cli.oracle.descriptions import conclusion, table
+from noria.cli.shared.command import command
+from noria.cli.shared.node_access import NodeOption, connected
+from noria.cli.shared.output import Output, note
 from noria.oracle.client.explanation import INVALID_SOURCE
-from noria.oracle.client.mirrors import MIRROR_LIMITS, list_mirrors
-from noria.oracle.client.names import feeds_called, find_feed, is_address
-from noria.oracle.client.reports import round_report
-from noria.oracle.client.trust import FEW_SEATS, Seats, draw_chances, survey_seats
-from noria.oracle.client.verification import Verification, verify_report
-from noria.oracle.descriptions import TitledFeed, describe_trust, with_titles
-from noria.oracle.hub.state import FeedState
-from noria.oracle.hub.views import read_feed_count, read_feeds, read_served_feeds
-from noria.oracle.observation import InvalidReport
-from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
+from noria.oracle.client.mirrors import MIRROR_LIMITS
+from noria.oracle.client.survey import FeedSurvey, survey_feeds
+from noria.oracle.client.trust import FEW_SEATS, Seats, draw_chances
+from noria.oracle.client.verification import Verification
+from noria.oracle.descriptions import (
+    TitledFeed,
+    describe_money,
+    describe_terms,
+    describe_trust,
+    money_warning,
+)
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import PANEL_MIN, SIGNERS_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.times import format_duration
-from noria.primitives.types import Address
 
-EXAMPLES: Final = examples("noria oracle list", "noria oracle list ETH-USD")
-NEWEST_LISTED: Final = 100
-CHECK_SECONDS: Final = 10
-"""Time for the records of all listed feeds together."""
-NAMED_CHECK_SECONDS: Final = 180
+app = typer.Typer()
 
 
-def list_feeds(
+@command(app, examples=["noria oracle list", "noria oracle list ETH-USD"])
+async def list_feeds(
     reference: Annotated[
         str | None, typer.Argument(help="An address or a title.", metavar="FEED", show_default="all")
     ] = None,
     node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """List the feeds: value, age, signers, money, and who could falsify them."""
-    run_on_node(node, lambda access: _list(access, reference, json_output))
+    async with connected(node) as access:
+        return _describe(await survey_feeds(access, reference, note))
 
 
-async def _list(access: RpcAccess, reference: str | None, json_output: bool) -> None:
-    count = await read_feed_count(access)
-    seats = await survey_seats(access)
-    feeds = await with_titles(access, await _select(access, reference, count))
-    now = await chain_now(access)
-    seconds = CHECK_SECONDS if reference is None else NAMED_CHECK_SECONDS
-    checks, mirrors = await asyncio.gather(_check_latest(access, feeds, seconds), list_mirrors(access))
+def _describe(survey: FeedSurvey) -> Output:
+    feeds = survey.feeds
+    count = survey.count
+    now = survey.now
+    seats = survey.seats
     titles = Counter(feed.title.casefold() for feed in feeds)
     blocks = []
     entries = []
     for feed in feeds:
-        check = checks.get(feed.state.address)
-        own = [mirror for mirror in mirrors if mirror.feed == feed.state.address]
+        check = survey.checks.get(feed.state.address)
+        own = [mirror for mirror in survey.mirrors if mirror.feed == feed.state.address]
         warnings = list(_warnings(feed, now, check, titles[feed.title.casefold()]))
         rows = [*_rows(feed, now, seats, check), *(("child", mirror.describe(now)) for mirror in own)]
         blocks.append(table([*rows, *(("warning", warning) for warning in warnings)]))
@@ -81,43 +68,20 @@ async def _list(access: RpcAccess, reference: str | None, json_output: bool) -> 
         blocks.append(
             f"{len(feeds)} of {count_of(count, 'feed')} shown; `noria oracle list ADDRESS` shows any"
         )
-    footer = [*_seat_rows(seats), *([("mirrors", MIRROR_LIMITS)] if mirrors else [])]
-    show(
-        json_output,
-        "\n\n".join([*blocks, table(footer)]),
-        feeds=entries,
-        feed_count=count,
-        seats={"count": seats.count, "new": seats.new, "joining": seats.joining, "bond_wei": str(seats.bond)},
-        panel=seats.panel and {"number": seats.panel.number, "signers": seats.panel.signers},
-        warnings=[text for name, text in footer if name in ("warning", "mirrors")],
-    )
-
-
-async def _select(access: RpcAccess, reference: str | None, count: int) -> list[FeedState]:
-    if reference is None:
-        newest = await read_feeds(access, max(count - NEWEST_LISTED, 0), NEWEST_LISTED)
-        return list({feed.address: feed for feed in [*await read_served_feeds(access), *newest]}.values())
-    called = [] if is_address(reference) else await feeds_called(access, reference)
-    return called or [await find_feed(access, reference)]
-
-
-async def _check_latest(
-    access: RpcAccess, feeds: Sequence[TitledFeed], seconds: int
-) -> dict[Address, Verification]:
-    """Verify the latest rounds while time lasts. Evidence counts only if its record gives the value."""
-    states = [feed.state for feed in feeds if feed.state.definition.uses_panel and feed.state.latest]
-    if not states:
-        return {}
-    note(f"checking the reporters' records for up to {seconds} s")
-    checks = {}
-    with FunctionSandbox() as sandbox, suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            for state in states:
-                with suppress(OracleError, ChainAccessError, InvalidReport, CannotObserve):
-                    checks[state.address] = await verify_report(
-                        access, await round_report(access, state), sandbox
-                    )
-    return checks
+    footer = [*_seat_rows(seats), *([("mirrors", MIRROR_LIMITS)] if survey.mirrors else [])]
+    fields = {
+        "feeds": entries,
+        "feed_count": count,
+        "seats": {
+            "count": seats.count,
+            "new": seats.new,
+            "joining": seats.joining,
+            "bond_wei": str(seats.bond),
+        },
+        "panel": seats.panel and {"number": seats.panel.number, "signers": seats.panel.signers},
+        "warnings": [text for name, text in footer if name in ("warning", "mirrors")],
+    }
+    return Output("\n\n".join([*blocks, table(footer)]), fields)
 
 
 def _rows(feed: TitledFeed, now: int, seats: Seats, check: Verification | None) -> Iterator[tuple[str, str]]:

@@ -14,30 +14,25 @@ from noria.cli.oracle.loading import (
     load_source,
     read_input,
 )
-from noria.cli.oracle.new_dialogue import Choices, create_source
-from noria.cli.oracle.source_options import (
-    TrialOptions,
-    fetch_settings,
-    named_values,
-)
+from noria.cli.oracle.new_dialogue import create_source
+from noria.cli.oracle.source_options import TrialOptions, fetch_settings, named_values
 from noria.cli.oracle.trial import describe, heed, trial_of
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import show
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output, interruptible
+from noria.oracle.sources.drafts import Choices
 from noria.primitives.hexes import format_data
 
 app = typer.Typer()
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria oracle new https://api.firm.example/price",
         "noria oracle new 'https://api.firm.example/{pair}' --arg pair=ETH-USD --path '$.last' -o price.json",
-    )
+    ],
 )
-@with_groups
-def new(
+async def new(
     *,
     urls: Annotated[
         list[str], typer.Argument(help="One to five JSON pages. {name} marks an argument.", metavar="URL...")
@@ -76,12 +71,11 @@ def new(
         urls, path or [], title, decimals, text, need, headers, named_values(options.arg, "--arg"), body
     )
     settings = fetch_settings(options, trusted=options.private)
-    create_source(choices, output, settings, expect=options.expect, force=options.force)
+    await create_source(choices, output, settings, expect=options.expect, force=options.force)
 
 
-@app.command("try", epilog=examples("noria oracle try price.json --arg pair=ETH-USD --expect 3000"))
-@with_groups
-def try_source(
+@command(app, "try", examples=["noria oracle try price.json --arg pair=ETH-USD --expect 3000"])
+async def try_source(
     *,
     file: ReferenceArgument,
     options: TrialOptions,
@@ -96,24 +90,25 @@ def try_source(
 
     Warns of wrong decimals, a wrong value, stale pages and changing texts. The exit code is then 1.
     """
-    source = load_source(file, fields)
+    with interruptible():
+        source = load_source(file, fields)
     args = read_input(source, options.arg, whole)
-    trial = trial_of(source, args, fetch_settings(options, trusted=options.private), options.expect)
+    trial = await trial_of(source, args, fetch_settings(options, trusted=options.private), options.expect)
     reading = trial.reading
     answer = reading.value.to_bytes(32, signed=True) if reading.text is None else reading.text
-    show(
-        json_output,
-        format_data(answer) if as_hex else "\n".join(describe(source, reading)),
-        source=source.name,
-        title=source.title,
-        args=args.decode(errors="replace"),
-        input=args,
-        data=answer,
-        returns=source.returns,
-        value=str(reading.number) if reading.text is None else reading.text.decode(errors="replace"),
-        decimals=source.decimals,
-        pages=reading.problems.count(""),
-        fuel=reading.fuel,
-        warnings=trial.warnings,
-    )
+    facts = {
+        "source": source.name,
+        "title": source.title,
+        "args": args.decode(errors="replace"),
+        "input": args,
+        "data": answer,
+        "returns": source.returns,
+        "value": str(reading.number) if reading.text is None else reading.text.decode(errors="replace"),
+        "decimals": source.decimals,
+        "pages": reading.problems.count(""),
+        "fuel": reading.fuel,
+        "warnings": trial.warnings,
+    }
+    text = format_data(answer) if as_hex else "\n".join(describe(source, reading))
+    Output(text, facts).print(as_json=json_output)
     heed(trial.warnings, force=options.force)

@@ -14,35 +14,34 @@ from noria.cli.oracle.loading import (
     load_source,
     read_input,
 )
-from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption
 from noria.cli.oracle.trial import check_source, heed, run_computation
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
-from noria.cli.shared.node_access import NodeOption
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show
-from noria.client.providers.rpc_access import RpcAccess
+from noria.cli.shared.node_access import NodeOption, connected
+from noria.cli.shared.output import Output, interruptible, note
 from noria.execution.system_contracts import PORTAL
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.extract import BAD_ARGUMENTS
 from noria.oracle.observer_sandbox import SandboxUnavailable
 from noria.oracle.sources.checks import explain_error
 from noria.oracle.sources.document import SourceDocument
-from noria.portal.costs import SOURCE_FEE_MAX, Budget, read_budget
+from noria.portal.costs import SOURCE_FEE_MAX, read_budget
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import OperationError
 
-EXAMPLES = examples(
-    "noria oracle publish weather.json --arg city=Berlin",
-    "noria oracle publish damage.py:price --arg mm=12 --arg crop=wheat",
-    "noria oracle publish smollm2 --system 'Answer yes or no.' --max-tokens 2",
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria oracle publish weather.json --arg city=Berlin",
+        "noria oracle publish damage.py:price --arg mm=12 --arg crop=wheat",
+        "noria oracle publish smollm2 --system 'Answer yes or no.' --max-tokens 2",
+    ],
 )
-
-
-@with_groups
-def publish(
+async def publish(
     *,
     file: ReferenceArgument,
     arg: ArgOption = None,
@@ -55,25 +54,23 @@ def publish(
     checks: CheckOptions,
     node: NodeOption = None,
     keys: KeyOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Store a source on chain, and print the name by which contracts ask for it.
 
     Tries the source first, with --arg or --input as an example. A published source is public and never
     changes. The command also tells the budget for one request through Portal.
     """
-    source = load_source(file, fields)
+    with interruptible():
+        source = load_source(file, fields)
     if source.computation is not None and not arg and whole is None and expect is None:
-        _check_without_example(source, force=checks.force)
+        await _check_without_example(source, force=checks.force)
     else:
-        check_source(source, read_input(source, arg, whole), checks, expect=expect)
+        await check_source(source, read_input(source, arg, whole), checks, expect=expect)
     key = keys.key(create=True)
-
-    async def store(access: RpcAccess) -> Budget | None:
+    async with connected(node, pays=True) as access:
         await OracleAccount(access, key, note).publish(source)
-        return await read_budget(access, source.name, callback_gas) if await access.code(PORTAL) else None
-
-    if budget := run_on_node(node, store, pays=True):
+        budget = await read_budget(access, source.name, callback_gas) if await access.code(PORTAL) else None
+    if budget:
         note(
             f"budget for one request with {callback_gas:,} gas: {exact_amount(budget.main)} on the main "
             f"chain, {exact_amount(budget.child)} on a child; Portal returns what it does not use"
@@ -85,14 +82,14 @@ def publish(
                 "on a child, each request waits for `noria child deliver`"
             )
     budgets = budget and {"main": str(budget.main), "child": str(budget.child)}
-    show(json_output, f"0x{source.name.hex()}", source=source.name, title=source.title, budget=budgets)
+    return Output(f"0x{source.name.hex()}", {"source": source.name, "title": source.title, "budget": budgets})
 
 
-def _check_without_example(source: SourceDocument, *, force: bool) -> None:
+async def _check_without_example(source: SourceDocument, *, force: bool) -> None:
     """Run a computation on the empty input. Code that refuses it as malformed has at least loaded."""
     assert source.computation is not None
     try:
-        reading = run_computation(source, b"")
+        reading = await run_computation(source, b"")
     except SandboxUnavailable as error:
         heed([f"the source was not tried: {error}"], force=force)
         return

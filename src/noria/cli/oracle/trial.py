@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
 from noria.cli.oracle.source_options import CheckOptions, fetch_settings
-from noria.cli.shared.output import note
+from noria.cli.shared.output import interruptible, note
 from noria.node.programs.files import PACKAGED
 from noria.oracle.computations.typed_values import show_data
 from noria.oracle.fetching.settings import FetchSettings
@@ -23,7 +22,7 @@ from noria.work.runtimes import ensure_installed
 from noria.work.units.ids import ProgramId, program_id
 
 
-def check_source(
+async def check_source(
     source: SourceDocument,
     args: bytes,
     checks: CheckOptions,
@@ -34,7 +33,7 @@ def check_source(
     accepts_zero: bool = False,
 ) -> Reading:
     """Try a source and describe the result on standard error. Warnings stop the command unless forced."""
-    trial = trial_of(source, args, fetch_settings(checks, trusted=trusted), expect)
+    trial = await trial_of(source, args, fetch_settings(checks, trusted=trusted), expect)
     for line in describe(source, trial.reading):
         note(line)
     accepted = [*(trial.stale if accepts_old_pages else ()), *([ZERO] if accepts_zero else ())]
@@ -42,19 +41,20 @@ def check_source(
     return trial.reading
 
 
-def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expect: str | None) -> Trial:
+async def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expect: str | None) -> Trial:
     """Run a trial, with errors that name the command's options."""
     expected = number_or_none(expect)
     if expect is not None and (expected is None or source.returns != "number"):
         raise BadArgument("--expect needs a number such as 3000.5, and a source that returns a number")
     if source.computation is not None:
-        if (reading := run_computation(source, args)).error is not None:
+        if (reading := await run_computation(source, args)).error is not None:
             raise OperationError(explain_error(source, reading))
         return Trial(reading, [], [])
     if source.function is not None:
-        ensure_installed()
+        with interruptible():
+            ensure_installed()
     try:
-        trial = asyncio.run(run_trial(source, args, settings))
+        trial = await run_trial(source, args, settings)
     except InvalidArguments as error:
         raise BadArgument(f"--arg: {error}") from None
     except InvalidSource as error:
@@ -64,12 +64,13 @@ def trial_of(source: SourceDocument, args: bytes, settings: FetchSettings, expec
     return trial
 
 
-def run_computation(source: SourceDocument, data: bytes) -> Reading:
+async def run_computation(source: SourceDocument, data: bytes) -> Reading:
     """Run a computation with the programs of this machine. The reading may hold an error."""
     assert source.computation is not None
     if source.computation.function is not None:
-        ensure_installed(source.computation.runtime)
-    return asyncio.run(try_computation(source, data, packaged_programs()))
+        with interruptible():
+            ensure_installed(source.computation.runtime)
+    return await try_computation(source, data, packaged_programs())
 
 
 def packaged_programs() -> dict[ProgramId, Path]:

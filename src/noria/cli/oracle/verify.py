@@ -10,13 +10,10 @@ from typing import Annotated
 import typer
 
 from noria.cli.oracle.descriptions import conclusion, table
-from noria.cli.oracle.session import run_on_node
 from noria.cli.oracle.trial import packaged_programs
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.node_access import NodeOption
-from noria.cli.shared.output import note, show
-from noria.client.providers.rpc_access import RpcAccess
+from noria.cli.shared.command import command
+from noria.cli.shared.node_access import NodeOption, connected
+from noria.cli.shared.output import Output, note
 from noria.oracle.client.explanation import explain_feed, explain_request
 from noria.oracle.client.names import find_feed
 from noria.oracle.client.reports import answer_report, round_report
@@ -35,8 +32,8 @@ SubjectArgument = Annotated[
 ]
 
 
-@app.command(epilog=examples("noria oracle verify 812", "noria oracle verify ETH-USD --round 3"))
-def verify(
+@command(app, examples=["noria oracle verify 812", "noria oracle verify ETH-USD --round 3"])
+async def verify(
     subject: SubjectArgument,
     round_number: Annotated[
         int | None, typer.Option("--round", min=1, help="The feed's round.", show_default="the latest")
@@ -46,8 +43,7 @@ def verify(
         typer.Option(help="An enclave code to accept.", metavar="HEX", show_default="this release's"),
     ] = None,
     node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Check an answer or a feed's round: its signatures, and a new run of each reporter's record.
 
     The exit code is 1 if a record does not give the value that was signed, or if all records are gone.
@@ -57,33 +53,28 @@ def verify(
         raise BadArgument("only a feed has rounds: give its address, or leave out --round")
     with bad_argument(ValueError, prefix="--code: "):
         codes = [parse_data(each.strip(), size=HASH_BYTES) for each in code] if code else None
-
-    async def check(access: RpcAccess) -> Verification:
-        if number is None:
-            posted = await round_report(access, await find_feed(access, subject), round_number)
-        else:
-            posted = await answer_report(access, number)
-        if posted.source is not None and posted.source.pages:
-            note(f"fetching and running the records of {len(posted.signers)} reporters")
-        return await verify_report(access, posted, sandbox, codes)
-
     with FunctionSandbox(install=True, programs=packaged_programs()) as sandbox:
-        found = run_on_node(node, check)
-    show(json_output, table(_rows(found)), **_fields(found))
-    if found.verdict in ("false", "gone"):
-        raise OperationError(conclusion(found))
+        async with connected(node) as access:
+            if number is None:
+                posted = await round_report(access, await find_feed(access, subject), round_number)
+            else:
+                posted = await answer_report(access, number)
+            if posted.source is not None and posted.source.pages:
+                note(f"fetching and running the records of {len(posted.signers)} reporters")
+            found = await verify_report(access, posted, sandbox, codes)
+    failure = OperationError(conclusion(found)) if found.verdict in ("false", "gone") else None
+    return Output(table(_rows(found)), _fields(found), failure=failure)
 
 
-@app.command(epilog=examples("noria oracle explain 812"))
-def explain(subject: SubjectArgument, node: NodeOption = None) -> None:
+@command(app, examples=["noria oracle explain 812"])
+async def explain(subject: SubjectArgument, node: NodeOption = None) -> Output:
     """Show what each reporter saw, and why a request has no answer or a feed no report."""
-
-    async def read(access: RpcAccess) -> list[str]:
+    async with connected(node) as access:
         if (number := _request_number(subject)) is not None:
-            return await explain_request(access, number)
-        return await explain_feed(access, await find_feed(access, subject))
-
-    print("\n".join(run_on_node(node, read)))
+            lines = await explain_request(access, number)
+        else:
+            lines = await explain_feed(access, await find_feed(access, subject))
+    return Output("\n".join(lines), {"lines": lines})
 
 
 def _request_number(subject: str) -> int | None:

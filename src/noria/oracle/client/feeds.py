@@ -1,0 +1,72 @@
+"""Opens a feed, and reports a value of one's own feed."""
+
+from __future__ import annotations
+
+from noria.oracle.client.account import OracleAccount
+from noria.oracle.client.clock import signing_time
+from noria.oracle.client.trust import require_panel
+from noria.oracle.descriptions import REVERTS, describe_money, describe_terms, describe_trust, money_warning
+from noria.oracle.hub.events import Reported
+from noria.oracle.hub.state import FeedState
+from noria.oracle.hub.views import read_feed, read_parameters, read_round_price
+from noria.oracle.sources.document import SourceDocument
+from noria.oracle.terms import LATE_SECONDS, FeedDefinition, FeedTerms
+from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import short_amount
+
+
+async def open_feed(
+    account: OracleAccount, definition: FeedDefinition, source: SourceDocument | None = None, money: int = 0
+) -> None:
+    """Open a feed unless it exists.
+
+    A feed of the panel needs its `source`, which becomes public, and `money` in wei, which never returns. It
+    gets the money even if it exists.
+    """
+    panel = definition.uses_panel
+    terms = definition.terms
+    members = await require_panel(account.access) if panel else None
+    if members is not None and members.is_stand_in:
+        raise OperationError(
+            "`noria dev --oracle` answers requests, but serves no feeds: sign the feed yourself with "
+            "--signer me, or use `noria network up --oracle`"
+        )
+    account.report(f"terms: {describe_terms(terms)}")
+    account.report(f"trust: {describe_trust(definition, members)}")
+    account.report(f"note: {REVERTS}")
+    if source is not None and panel:
+        await _prepare_for_panel(account, source, terms, money)
+    if exists := await read_feed(account.access, definition.address) is not None:
+        account.report("this feed exists already" + (", so it only gets the money" if panel else ""))
+    if panel or not exists:
+        await account.open(definition, money)
+    state = await read_feed(account.access, definition.address)
+    if state is not None and (warning := money_warning(state)):
+        account.report(f"warning: {warning}")
+
+
+async def post_value(account: OracleAccount, state: FeedState, number: int) -> Reported:
+    """Sign and report the integer that contracts read next. Raise `NotTheSigner` for another's feed."""
+    await account.check_signer(state.definition)
+    await account.provide()
+    signed_time = await signing_time(account.access, account.report)
+    account.report(
+        f"reporting to {checksum_address(state.address)}: waiting up to {LATE_SECONDS} s for a block"
+    )
+    return await account.post(state.definition, signed_time, number)
+
+
+async def _prepare_for_panel(
+    account: OracleAccount, source: SourceDocument, terms: FeedTerms, money: int
+) -> None:
+    limits = await read_parameters(account.access)
+    if terms.every < limits.every_min_seconds or terms.heartbeat < limits.paid_gap_seconds:
+        raise BadArgument(
+            f"this chain's panel needs at least --every {limits.every_min_seconds}s and --heartbeat "
+            f"{limits.paid_gap_seconds}s"
+        )
+    price = await read_round_price(account.access, await account.publish(source))
+    if money < price:
+        raise BadArgument(f"one reading costs {short_amount(price)}: raise --fund")
+    account.report(f"money: {describe_money(money, price, terms.every)}; it is never returned")
