@@ -11,11 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from noria.cli.data import offer
 from noria.datasets.errors import DataError
 from noria.datasets.hub.views import Published, read_set
 from noria.datasets.listing import read_listing, write_listing
-from noria.datasets.owner import private_folder
+from noria.datasets.owner import offer, private_folder
 from noria.datasets.owner.database import ANYBODY, Approval, Entry, NotAllowed
 from noria.datasets.owner.decisions import system_user
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
@@ -140,10 +139,10 @@ async def test_a_folder_is_published_without_its_hidden_files(hospital: Hospital
     assert [entry.path for entry in hospital.folder.source().folder.entries] == ["2024/a.csv"]
 
 
-@pytest.mark.parametrize("step", ["publish_call", "write_listing"])
+@pytest.mark.parametrize("step", ["datasets.owner.offer.publish_call", "cli.data.offer.write_listing"])
 async def test_an_interrupted_publication_resumes_and_registers_once(hospital: Hospital, step: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(offer, step, None)
+        patch.setattr(f"noria.{step}", None)
         assert (await hospital.run(*PUBLISH)).returncode == 1
     first = hospital.folder
     (first.path.parent / ".cardio.partial/data").mkdir(parents=True)

@@ -11,10 +11,8 @@ from typing import Annotated, Any
 import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show, warn
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, note, warn
 from noria.datasets.arguments import describe_arguments, describe_choices
 from noria.datasets.errors import DataError
 from noria.datasets.owner.access_log import (
@@ -33,9 +31,8 @@ from noria.primitives.formatting import count_of
 app = typer.Typer()
 
 
-@app.command(epilog=examples("noria data log cardio", "noria data log cardio 7 --tracebacks"))
-@with_groups
-def log(
+@command(app, examples=["noria data log cardio", "noria data log cardio 7 --tracebacks"])
+async def log(
     *,
     name: NameArgument,
     request: Annotated[int | None, typer.Argument(help="Show only the request with this number.")] = None,
@@ -46,10 +43,9 @@ def log(
         ),
     ] = False,
     options: OwnerOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Show who asked and who decided what, what left, and what was paid."""
-    folder = open_folder(name, options)
+    folder = await open_folder(name, options)
     with closing(folder.database()) as database, bad_argument(DataError):
         entry = None if request is None else find_entry(database, request)
         entries = [entry] if entry else database.entries()
@@ -59,33 +55,32 @@ def log(
     texts = [_decision(row) if "action" in row else _request(row) for row in rows]
     if not requests:
         texts.append("The service has seen no request.")
-    show(json_output, "\n\n".join(texts), requests=requests, decisions=decisions)
+    return Output("\n\n".join(texts), {"requests": requests, "decisions": decisions})
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria data release cardio",
         "noria data release cardio 7",
         'noria data release cardio 8 --withhold --reason "names one patient"',
-    )
+    ],
 )
-@with_groups
-def release(
+async def release(
     *,
     name: NameArgument,
     request: Annotated[int | None, typer.Argument(help="The request whose result may leave.")] = None,
     withhold: Annotated[bool, typer.Option("--withhold", help="Keep the result, and refund.")] = False,
     decision: DecisionOptions,
     options: OwnerOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Show the results that await review, or release or withhold one.
 
     The decision holds for every approved account that asks the same question.
     """
     if request is None and (withhold or decision.reason):
         raise BadArgument(f"name the request to decide on: `noria data release {name}` lists them")
-    folder = open_folder(name, options)
+    folder = await open_folder(name, options)
     with closing(folder.database()) as database, bad_argument(DataError):
         if request is None:
             entries = waiting_entries(database)
@@ -96,7 +91,7 @@ def release(
                 warn("this result has already left, and nothing recalls it")
             note(f"`noria data serve {name}` carries out the decision")
         rows = request_rows(database, entries, folder.rules, results=True, tracebacks=False)
-    show(json_output, "\n\n".join(map(_request, rows)) or "No result awaits review.", requests=rows)
+    return Output("\n\n".join(map(_request, rows)) or "No result awaits review.", {"requests": rows})
 
 
 def _request(row: dict[str, Any]) -> str:

@@ -2,42 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
+import sys
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from noria.cli.data.owner_options import (
-    DecisionOptions,
-    NameArgument,
-    OwnerOptions,
-    YesOption,
-    open_folder,
-    published,
-)
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, YesOption, open_folder
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import address_option, connected
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import confirm, note, show, warn
+from noria.cli.shared.output import Output, confirm, interruptible, json_text, note, warn
 from noria.cli.shared.quantities import parse_fuel
 from noria.datasets.arguments import describe_arguments, describe_choices, parse_choices
 from noria.datasets.errors import DataError
 from noria.datasets.owner.approvals import find_script, matching_scripts
 from noria.datasets.owner.costs import fuel_limit
 from noria.datasets.owner.database import ANYBODY, Approval, account_names
+from noria.datasets.owner.offer import published
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.datasets.owner.rules import Rules
+from noria.datasets.owner.vetting import Vetting
 from noria.datasets.readable import visible
-from noria.datasets.running import Outcome, read_folder
+from noria.datasets.running import Outcome
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
-from noria.datasets.trials.doubts import read_lists, seeding_warning
-from noria.datasets.trials.plan import COMBINATIONS_MAX, count_questions, plan_trials
-from noria.datasets.trials.readings import find_doubts
-from noria.datasets.trials.runs import Trials
+from noria.datasets.trials.plan import COMBINATIONS_MAX, count_questions
 from noria.market.enclaves.rule import protection_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
@@ -50,9 +40,8 @@ AccountsOption = Annotated[
 app = typer.Typer()
 
 
-@app.command(epilog=examples("noria data approve cardio risk.py --for 0x… --argument min_age=18,40,65"))
-@with_groups
-def approve(
+@command(app, examples=["noria data approve cardio risk.py --for 0x… --argument min_age=18,40,65"])
+async def approve(
     *,
     name: NameArgument,
     script: Annotated[Path, typer.Argument(help="The researcher's Python file.")],
@@ -70,68 +59,53 @@ def approve(
     yes: YesOption = False,
     decision: DecisionOptions,
     options: OwnerOptions,
-) -> None:
+    json_output: JsonOption = False,
+) -> Output:
     """Read a script, try it on the sample, and allow it.
 
     A value is JSON if it can be, and otherwise text, so 40, 40.0 and "40" differ. Each listed value is tried,
     and an ambiguous one is refused. The approval replaces earlier ones of this script for these accounts.
     """
-    folder = open_folder(name, options)
+    folder = await open_folder(name, options)
     source = read_approvable(script)
     allowed = _accounts(accounts)
     if not allowed or (ANYBODY in allowed and len(allowed) > 1):
         raise BadArgument("say who may run the script: either --for ADDRESS, or --for anybody")
     with bad_argument(DataError):
         check_arguments(source, choices := parse_choices(argument or ()))
-    limit = asyncio.run(_fuel_limit(folder, options, None if fuel is None else parse_fuel(fuel)))
-    new = Approval(script_hash(source), mask_unprintable(script.name), source, choices, limit, runs, allowed)
-    # Line numbers keep a script's text from passing for this command's.
-    for number, line in enumerate(source.decode().splitlines(), 1):
-        print(f"{number:4} | {line}")
-    _try_on_sample(folder, new, argument or [])
-    with closing(folder.database()) as database:
-        _summarise(new, database.rules_in_force(folder.rules), new.script in database.script_names())
-        confirm("Approve it?", yes)
-        database.approve(new, decision.author())
-        print(_in_force("approved. In force", database.approvals()))
-
-
-async def _fuel_limit(folder: PrivateFolder, options: OwnerOptions, wanted: int | None) -> int:
+    wanted = None if fuel is None else parse_fuel(fuel)
     async with connected(options.node) as access:
-        entry = await published(access, folder, options)
-        return await fuel_limit(access, folder.rules, entry.price, wanted)
+        entry = await published(access, folder, options.node)
+        limit = await fuel_limit(access, folder.rules, entry.price, wanted)
+    new = Approval(script_hash(source), mask_unprintable(script.name), source, choices, limit, runs, allowed)
+    # The owner must see the script and its trials, also if standard output holds only JSON.
+    with interruptible(), redirect_stdout(sys.stderr) if json_output else nullcontext():
+        # Line numbers keep a script's text from passing for this command's.
+        for number, line in enumerate(source.decode().splitlines(), 1):
+            print(f"{number:4} | {line}")
+        _try_on_sample(folder, new, argument or [])
+        with closing(folder.database()) as database:
+            _summarise(new, database.rules_in_force(folder.rules), new.script in database.script_names())
+            confirm("Approve it?", yes)
+            database.approve(new, decision.author())
+            approvals = database.approvals()
+    fields = {"script": new.script, "approvals": _approval_fields(approvals)}
+    return Output(_in_force("approved. In force", approvals), fields)
 
 
 def _try_on_sample(folder: PrivateFolder, new: Approval, texts: list[str]) -> None:
-    sample = read_folder(folder.path / "sample")
-    trials = Trials(new.source, sample, result_bytes=folder.rules.result_bytes, fuel=new.fuel)
-    questions = plan_trials(new.choices)
-    outcomes = []
+    vetting = Vetting(folder, new, texts)
+    questions = vetting.questions
     for number, question in enumerate(questions, 1):
         note(f"trying main({describe_arguments(question)}) on the sample ({number} of {len(questions)})")
-        outcomes.append(trials.run(question))
-        _show_trial(question, outcomes[-1])
+        _show_trial(question, vetting.run(question))
     if len(questions) < (count := count_questions(new.choices)):
         print(
             f"each value was tried, but only {len(questions):,} of the {count:,} combinations: "
             f"all are tried if there are at most {COMBINATIONS_MAX}"
         )
-    doubts = find_doubts(trials, read_lists(texts), questions)
-    grave = [each.text for each in doubts if each.is_grave]
-    failures = sum(each.result is None for each in outcomes)
-    if failures == len(outcomes):
-        advice = "; ".join(["see its log above", *grave])
-        raise OperationError(f"the script fails on the sample, so it is not approved: {advice}")
-    if grave:
-        raise BadArgument(f"not approved: {'; '.join(grave)}")
-    if failures:
-        warn(
-            f"{failures} of the {len(outcomes)} trials failed, so you have not seen their results. "
-            "On the data they may succeed: leave them out, unless the script itself shows it"
-        )
-    notices = dict.fromkeys(text for each in outcomes for text in each.warnings)
-    for text in filter(None, (*notices, *(each.text for each in doubts), seeding_warning(new.source))):
-        warn(text)
+    for warning in vetting.conclude():
+        warn(warning)
 
 
 def _show_trial(question: dict[str, Any], outcome: Outcome) -> None:
@@ -157,35 +131,39 @@ def _summarise(new: Approval, rules: Rules, is_known: bool) -> None:
         warn(unchecked)
 
 
-@app.command(
-    "script", epilog=examples("noria data script cardio risk.py", "noria data script cardio 3f9a1c07")
-)
-@with_groups
-def show_script(
+@command(app, "script", examples=["noria data script cardio risk.py", "noria data script cardio 3f9a1c07"])
+async def show_script(
     *,
     name: NameArgument,
     script: Annotated[str, typer.Argument(help="A script's name or hash.")],
     options: OwnerOptions,
+    json_output: JsonOption = False,
 ) -> None:
     """Show an approved script again.
 
     It prints the copy that the service runs, also after a revocation.
     """
-    with closing(open_folder(name, options).database()) as database, bad_argument(DataError):
+    folder = await open_folder(name, options)
+    with closing(folder.database()) as database, bad_argument(DataError):
         found = find_script(database, script)
-        print(database.source(found).decode(), end="", flush=True)
-        note(_in_force(f"approvals of {found.hex()[:8]}", database.approvals(found)))
+        source = database.source(found).decode()
+        approvals = database.approvals(found)
+    if json_output:
+        print(json_text({"script": found, "source": source, "approvals": _approval_fields(approvals)}))
+        return
+    print(source, end="", flush=True)  # An added line break would change the copy.
+    note(_in_force(f"approvals of {found.hex()[:8]}", approvals))
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria data revoke cardio --for 0x…",
         "noria data revoke cardio risk.py",
         "noria data revoke cardio --all",
-    )
+    ],
 )
-@with_groups
-def revoke(
+async def revoke(
     *,
     name: NameArgument,
     script: Annotated[str | None, typer.Argument(help="A script's file, name or hash.")] = None,
@@ -193,6 +171,7 @@ def revoke(
     everything: Annotated[bool, typer.Option("--all", help="End every approval.")] = False,
     decision: DecisionOptions,
     options: OwnerOptions,
+    json_output: JsonOption = False,
 ) -> None:
     """End the approvals of an account, of a script, or all.
 
@@ -201,12 +180,14 @@ def revoke(
     named = _accounts(accounts)
     if everything == (script is not None or bool(named)):
         raise BadArgument("say what to revoke: a script, --for ADDRESS or both, or else --all")
-    with closing(open_folder(name, options).database()) as database:
+    folder = await open_folder(name, options)
+    with closing(folder.database()) as database:
         scripts = [None] if script is None else matching_scripts(database, script)
         by = decision.author()
         count = sum(database.revoke(account, each, by) for account in named or [None] for each in scripts)
         left = database.approvals()
-    print(_in_force(f"revoked {count_of(count, 'approval')}. Still in force", left))
+    text = _in_force(f"revoked {count_of(count, 'approval')}. Still in force", left)
+    Output(text, {"revoked": count, "approvals": _approval_fields(left)}).print(as_json=json_output)
     if {*named} - {ANYBODY} and any(ANYBODY in each.accounts for each in left):
         warn("a revoked account can still run what is approved for anybody: --for anybody ends that")
     if not count and not everything:
@@ -215,9 +196,8 @@ def revoke(
         )
 
 
-@app.command("list", epilog=examples("noria data list"))
-@with_groups
-def list_sets(*, options: OwnerOptions, json_output: JsonOption = False) -> None:
+@command(app, "list", examples=["noria data list"])
+def list_sets(*, options: OwnerOptions) -> Output:
     """List your data sets with their rules and approvals."""
     lines = []
     sets = []
@@ -235,15 +215,10 @@ def list_sets(*, options: OwnerOptions, json_output: JsonOption = False) -> None
         terms = f"Scripts run in {place}, and return at most {count_of(rules.result_bytes, 'byte')}"
         title = f"{path.name} of {owner}, in {path}\n{terms}; {rules.describe_review()}."
         lines.append(_in_force(f"{title}\nApprovals", approvals))
-        shown = [
-            {key: getattr(each, key) for key in ("name", "script", "choices", "fuel", "runs", "used")}
-            | {"accounts": account_names(each.accounts)}
-            for each in approvals
-        ]
         about = {"name": path.name, "set": folder.set, "owner": owner, "folder": str(path), "runs_in": place}
         about |= {key: getattr(rules, key) for key in ("review", "smallest_group", "result_bytes")}
-        sets.append(about | {"approvals": shown})
-    show(json_output, "\n\n".join(lines) or "You have no data set: see `noria data publish`.", sets=sets)
+        sets.append(about | {"approvals": _approval_fields(approvals)})
+    return Output("\n\n".join(lines) or "You have no data set: see `noria data publish`.", {"sets": sets})
 
 
 def _accounts(texts: list[str] | None) -> tuple[bytes, ...]:
@@ -263,3 +238,11 @@ def _describe(each: Approval) -> str:
 
 def _in_force(title: str, approvals: Iterable[Approval]) -> str:
     return f"{title}:" + ("".join(f"\n  {_describe(each)}" for each in approvals) or " none")
+
+
+def _approval_fields(approvals: Iterable[Approval]) -> list[dict[str, object]]:
+    return [
+        {key: getattr(each, key) for key in ("name", "script", "choices", "fuel", "runs", "used")}
+        | {"accounts": account_names(each.accounts)}
+        for each in approvals
+    ]

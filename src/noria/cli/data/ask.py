@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Annotated, Final
@@ -10,11 +9,9 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.data.inquiries import DataSetsArgument, by_label, split_words
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
-from noria.cli.shared.option_groups import with_groups
 from noria.cli.shared.output import note, warn
 from noria.cli.shared.quantities import parse_seconds
 from noria.datasets.client.answers import (
@@ -26,15 +23,14 @@ from noria.datasets.client.answers import (
     mark_seen,
     require_all,
 )
-from noria.datasets.client.buyer import Buyer, Outcome, explain_silence
+from noria.datasets.client.buyer import Outcome
+from noria.datasets.client.history import review_purchases
 from noria.datasets.client.inquiry import Inquiry, read_data_sets
-from noria.datasets.client.purchases import Purchase, Purchases
+from noria.datasets.client.purchases import Purchase
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import WAIT_SECONDS_MAX, WAIT_SECONDS_MIN
-from noria.datasets.hub.views import State
 from noria.datasets.scripts import check_arguments, read_approvable
 from noria.datasets.trials.doubts import doubts_before_asking
-from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.text import mask_unprintable
 
@@ -43,14 +39,14 @@ EXIT_FLAGGED: Final = 7
 app = typer.Typer()
 
 
-@app.command(
-    epilog=examples(
+@command(
+    app,
+    examples=[
         "noria data ask cardio.dataset risk.py min_age=40",
         "noria data ask north.dataset south.dataset totals.py",
-    )
+    ],
 )
-@with_groups
-def ask(
+async def ask(
     *,
     file: DataSetsArgument,
     script: Annotated[Path, typer.Argument(help="The script that the owner has approved.")],
@@ -97,12 +93,8 @@ def ask(
     price_max = None if max_price is None else amount_option(max_price, "--max-price")
     terms = Terms(price_max, seconds, wait, again)
     key = keys.key()
-
-    async def run() -> dict[str, DataAnswer]:
-        async with connected(node, pays=True) as access:
-            return await buy_answers(access, key, inquiry, terms, note)
-
-    answers = asyncio.run(run())
+    async with connected(node, pays=True) as access:
+        answers = await buy_answers(access, key, inquiry, terms, note)
     if len(answers) == 1:
         _show_one(answers, terms, json_output)
     else:
@@ -147,9 +139,8 @@ def _failure(message: str, exit_code: int) -> OperationError:
     return error
 
 
-@app.command(epilog=examples("noria data requests", "noria data requests --refund"))
-@with_groups
-def requests(
+@command(app, examples=["noria data requests", "noria data requests --refund"])
+async def requests(
     *,
     refund: Annotated[bool, typer.Option("--refund", help="Collect all refunds that are due.")] = False,
     node: NodeOption = None,
@@ -161,36 +152,13 @@ def requests(
     It shows what this account has asked from this machine, and needs neither .dataset files nor scripts.
     """
     key = keys.key(create=not refund)
-
-    async def run() -> None:
-        async with connected(node, pays=refund) as access:
-            purchases = Purchases(access.genesis_root, key.address)
-            buyer = Buyer(access, key, note)
-            if not (paths := purchases.paths()):
-                note(f"{checksum_address(key.address)} has asked nothing on this chain from this machine")
-            is_waiting = False
-            for path in paths:
-                try:
-                    purchase = purchases.load(path)
-                except DataError as error:
-                    warn(str(error))
-                    continue
-                outcome = await buyer.look(purchase)
-                request = outcome.request
-                if refund and request and request.state is State.OPEN and await buyer.refund(request):
-                    outcome = await buyer.look(purchase)
-                if outcome.kind != "unsent":
-                    line = f"{mask_unprintable(purchase.title)}: {outcome.describe()}"
-                    print(_as_json(purchase, outcome) if json_output else line, flush=True)
-                if outcome.may_differ:
-                    warn(f"{mask_unprintable(purchase.title)}: {MAY_DIFFER}")
-                is_waiting |= outcome.kind == "open"
-            if is_waiting:
-                note(explain_silence(key.address))
-            if refund:
-                await buyer.claim()
-
-    asyncio.run(run())
+    async with connected(node, pays=refund) as access:
+        async for purchase, outcome in review_purchases(access, key, note, refund=refund):
+            if outcome.kind != "unsent":
+                line = f"{mask_unprintable(purchase.title)}: {outcome.describe()}"
+                print(_as_json(purchase, outcome) if json_output else line, flush=True)
+            if outcome.may_differ:
+                warn(f"{mask_unprintable(purchase.title)}: {MAY_DIFFER}")
 
 
 def _as_json(purchase: Purchase, outcome: Outcome, **more: str) -> str:

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import note
 from noria.client.providers.local_network import NoNode
-from noria.datasets.hub.views import Published, read_set
 from noria.datasets.owner.decisions import Author
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.primitives.addresses import checksum_address
@@ -50,17 +48,13 @@ class DecisionOptions:
         return Author(self.by, self.reason)
 
 
-def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
+async def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
     """Open a private folder. This needs a node only if several chains have a data set of this name."""
-
-    async def chain() -> bytes:
-        async with connected(options.node) as access:
-            return access.genesis_root
-
     found = [PrivateFolder.open(path) for path in find_folders(options.folder) if path.name == name]
     if len(found) > 1:
         try:
-            root = asyncio.run(chain())
+            async with connected(options.node) as access:
+                root = access.genesis_root
         except (NoNode, ChainAccessError) as error:
             places = " or ".join(f"--folder {each.path.parent}" for each in found)
             raise OperationError(
@@ -81,12 +75,3 @@ def owner_key(folder: PrivateFolder, keys: KeyOptions) -> PrivateKey:
             f"{checksum_address(key.address)}: use the owner's wallet, --from or --private-key-file"
         )
     return key
-
-
-async def published(access: ChainAccess, folder: PrivateFolder, options: OwnerOptions) -> Published:
-    """Return the chain's entry for a folder, after checking that this is its chain."""
-    folder.check_chain(access.genesis_root, options.node)
-    if (found := await read_set(access, folder.set)) is None:
-        name = folder.rules.name
-        raise OperationError(f"the chain does not have {name}: run `noria data publish --resume {name}`")
-    return found

@@ -8,10 +8,8 @@ from typing import Annotated
 import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.option_groups import with_groups
-from noria.cli.shared.output import note, show, warn
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, note, warn
 from noria.datasets.errors import DataError
 from noria.datasets.owner.rules import SMALLEST_GROUP_MAX
 from noria.primitives.errors import bad_argument
@@ -19,11 +17,8 @@ from noria.primitives.errors import bad_argument
 app = typer.Typer()
 
 
-@app.command(
-    epilog=examples("noria data rules cardio --smallest-group 10", "noria data rules cardio --review")
-)
-@with_groups
-def rules(
+@command(app, examples=["noria data rules cardio --smallest-group 10", "noria data rules cardio --review"])
+async def rules(
     *,
     name: NameArgument,
     smallest_group: Annotated[
@@ -33,13 +28,12 @@ def rules(
     review: Annotated[bool, typer.Option("--review", help="Hold every result for review.")] = False,
     decision: DecisionOptions,
     options: OwnerOptions,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Show a data set's rules, or tighten them.
 
     A change acts at once, also on stored results that no person has released. It cannot be undone.
     """
-    folder = open_folder(name, options)
+    folder = await open_folder(name, options)
     with closing(folder.database()) as database:
         old = database.rules_in_force(folder.rules)
         with bad_argument(DataError):
@@ -49,4 +43,4 @@ def rules(
     if unchecked := new.warning():
         warn(unchecked)
     fields = {"review": new.review, "smallest_group": new.smallest_group, "result_bytes": new.result_bytes}
-    show(json_output, f"{name}: {new.describe_review()}", name=name, **fields)
+    return Output(f"{name}: {new.describe_review()}", {"name": name, **fields})

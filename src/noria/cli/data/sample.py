@@ -8,9 +8,9 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.cli.shared.output import confirm, note, show, warn
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, confirm, note, warn
+from noria.datasets.owner.private_folder import earlier_sample
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.invention import ROWS, ROWS_MAX, ROWS_MIN, InventedSample, invent_sample
 from noria.datasets.samples.preview import preview
@@ -22,15 +22,14 @@ app = typer.Typer()
 _SLOW_BYTES: Final = 20 << 20
 
 
-@app.command(epilog=examples("noria data sample patients.csv", "noria data sample records --output invented"))
+@command(app, examples=["noria data sample patients.csv", "noria data sample records --output invented"])
 def sample(
     data: Annotated[Path, typer.Argument(exists=True, help="The real records: a file or a folder.")],
     output: Annotated[
         Path | None, typer.Option(help="The new file or folder.", show_default="sample-DATA")
     ] = None,
     rows: Annotated[int, typer.Option(min=ROWS_MIN, max=ROWS_MAX, help="Records in each table.")] = ROWS,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Invent a public sample in the form of your data.
 
     It has the data's columns, separators, forms of numbers and dates, and missing values. Besides the
@@ -45,7 +44,14 @@ def sample(
     with writing(output):
         invented.write(output, as_folder=data.is_dir())
     text = "\n".join([*preview(invented), f"wrote {output}: read it, and give it to `publish` with --sample"])
-    show(json_output, text, output=str(output), files=list(invented.files), warnings=invented.warnings)
+    return Output(text, {"output": str(output), "files": list(invented.files), "warnings": invented.warnings})
+
+
+def chosen_sample(data: Path, given: Path | None, parent: Path, name: str, yes: bool) -> dict[str, bytes]:
+    """Return the owner's sample, else the one from an earlier try to publish `name`, else a new one."""
+    if given:
+        return checked_sample(data, given)
+    return earlier_sample(parent, name) or agreed_sample(data, yes)
 
 
 def checked_sample(data: Path, given: Path) -> dict[str, bytes]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from noria.cli.data.inquiries import DataSetsArgument, by_label, split_words
 from noria.cli.run.display import show_log
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.output import note, warn
 from noria.cli.shared.quantities import parse_fuel
@@ -18,11 +18,16 @@ from noria.datasets.client.trying import run_trials
 from noria.datasets.scripts import check_arguments, read_approvable, script_hash
 from noria.primitives.types import FUEL_MAX
 
-EXAMPLES: Final = examples(
-    "noria data try cardio.dataset risk.py min_age=40", "noria data try north.dataset south.dataset totals.py"
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria data try cardio.dataset risk.py min_age=40",
+        "noria data try north.dataset south.dataset totals.py",
+    ],
 )
-
-
 def try_script(
     dataset: DataSetsArgument,
     script: Annotated[Path, typer.Argument(help="A Python file that defines main.")],
@@ -33,6 +38,7 @@ def try_script(
         str, typer.Option(metavar="N", help="The fuel limit, such as 2e11.", show_default="the highest")
     ] = str(FUEL_MAX),
     node: NodeOption = None,
+    json_output: Annotated[bool, typer.Option("--json", help="Print JSON, as it does by default.")] = False,
 ) -> None:
     """Run a script on a data set's sample, free of charge.
 
