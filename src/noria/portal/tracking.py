@@ -187,7 +187,7 @@ class _Search:
         if (state := await hub.read_child(self._main, child)) is None or state.operator is None:
             return self._at(Stage.NO_OPERATOR, f"child {child} has no operator to relay it", Action.RELAY)
         return self._at(
-            Stage.NOT_RELAYED, "no message relayer has relayed it to the main chain yet", Action.RELAY
+            Stage.NOT_RELAYED, "no message relayer has carried it to the main chain yet", Action.RELAY
         )
 
     async def _closed(self, child: int, trace: Trace) -> Status:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 from noria._core import Transaction, decode_transaction
@@ -20,6 +21,8 @@ from noria.bindings.transactions import needed_tip, sign_transaction, with_margi
 from noria.childchain.client.errors import ChildError, OperatorFailed
 from noria.childchain.client.names import KnownChild
 from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
+from noria.client.providers.endpoint import Endpoint
+from noria.client.providers.endpoint_sending import Payment
 from noria.client.providers.node_url import WAIT_SECONDS
 from noria.client.providers.rpc_access import RpcAccess
 from noria.primitives.addresses import checksum_address
@@ -52,6 +55,20 @@ async def reach_operator(child: KnownChild, chain_id: int) -> AsyncIterator[RpcA
         raise
     except ChainAccessError as error:
         raise OperatorFailed(f"the operator of {child.label} failed: {error}; {bypass}") from None
+
+
+async def send_to_operator(
+    child: KnownChild, chain_id: int, key: PrivateKey, payment: Payment, max_fee: int = MAX_FEE_WEI
+) -> tuple[Endpoint, Hash32]:
+    """Sign and send a transaction. Return the operator's endpoint and the hash, but do not await a block."""
+    async with reach_operator(child, chain_id) as operator:
+        sign = partial(sign_payment, operator, key, payment.to, payment.value, payment.data, max_fee=max_fee)
+        signed = await sign()
+        try:
+            signed = await send_payment(operator, signed, sign)
+        except ChainAccessError as error:
+            raise ChainAccessError(f"{error}; {repeat_caution(signed)}") from None
+    return Endpoint(operator.url), Hash32(signed.hash)
 
 
 async def sign_payment(

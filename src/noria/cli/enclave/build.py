@@ -2,27 +2,33 @@
 
 from __future__ import annotations
 
-import json
-import sys
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.shared import render
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, warn
+from noria.cli.shared.render import Column
 from noria.enclave.image import HARDWARE_NOTICE, REBUILD, SCIENCE_SIZES_GIB, SIZES_GIB, image_folder
 from noria.enclave.image_build import build_images
 from noria.enclave.image_tools import Gramine
 from noria.primitives.errors import BadArgument
 from noria.work.runtimes import SCIENCE, ensure_installed, stderr_progress
 
-EXAMPLES: Final = examples(
-    "noria enclave build --worker build/noria-enclave",
-    "noria enclave build --worker build/noria-enclave --size 8 --output ./image",
-)
+app = typer.Typer()
+
 _WORKER: Final = Path("build/noria-enclave")
 
 
+@command(
+    app,
+    examples=[
+        "noria enclave build --worker build/noria-enclave",
+        "noria enclave build --worker build/noria-enclave --size 8 --output ./image",
+    ],
+)
 def build(
     worker: Annotated[Path, typer.Option(help="The worker's binary, from `make enclave`.")] = _WORKER,
     size: Annotated[
@@ -57,12 +63,10 @@ def build(
         images = build_images(worker, runtime, gramine, folder, size or sizes, progress, second)
 
     rows = [image.to_json() for image in images]
-    if json_output:
-        print(json.dumps({"folder": str(images[0].folder), "images": rows}, indent=2))
-    else:
-        print(f"Built the image in {images[0].folder}\n\nGiB  Units  Code")
-        for row in rows:
-            print(f"{row['size_gib']:>3}  {row['units']:>5}  {row['code']}")
-        if not all(image.listed for image in images):
-            print('\nThis release does not list these codes. Requesters name them in a rule: codes=["0x…"]')
-    print(f"warning: {HARDWARE_NOTICE}", file=sys.stderr)
+    columns = [Column("GiB", right=True), Column("Units", right=True), Column("Code")]
+    table = render.table(columns, [(row["size_gib"], row["units"], row["code"]) for row in rows])
+    text = f"Built the image in {images[0].folder}\n\n{table}"
+    if not all(image.listed for image in images):
+        text += '\n\nThis release does not list these codes. Requesters name them in a rule: codes=["0x…"]'
+    Output(text, {"folder": str(images[0].folder), "images": rows}, indent=2).print(as_json=json_output)
+    warn(HARDWARE_NOTICE)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Annotated, Final
+from typing import Annotated
 
 import msgspec
 import typer
 
 from noria.attestation.download import INTEL_PCS, CollateralUnavailable, service_address
 from noria.cli.shared.checks import print_checks
+from noria.cli.shared.command import command
 from noria.cli.shared.errors import EXIT_FAILURE
-from noria.cli.shared.help import examples
 from noria.enclave.image import HARDWARE_NOTICE
 from noria.enclave.machine_check import Report, check_machine
 from noria.enclave.machine_facts import Machine
@@ -20,9 +20,10 @@ from noria.primitives.errors import bad_argument
 from noria.primitives.text import one_line
 from noria.work.runtimes import stderr_progress
 
-EXAMPLES: Final = examples("noria enclave check", "noria enclave check --pccs https://localhost:8081 --json")
+app = typer.Typer()
 
 
+@command(app, examples=["noria enclave check", "noria enclave check --pccs https://localhost:8081 --json"])
 def check(
     pccs: Annotated[
         str | None,

@@ -2,38 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 import typer
 
-from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.batch.job.confidential import rule_option
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.job.confidential import rule_option
+from noria.cli.shared import render
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.client.job.setup import Connected
-from noria.market.enclaves.evidence import EnclaveRejected, Objection
-from noria.market.enclaves.rule import EnclaveRule
-from noria.market.enclaves.verifier import EnclaveVerifier
-from noria.market.requester.confidential.enclave_search import (
-    ASKED_AT_ONCE,
-    ASKED_MAX,
-    Candidate,
-    EnclaveSearch,
-)
+from noria.cli.shared.output import Output, note
+from noria.enclave.offers import EnclaveOffer, OfferSurvey, survey_offers
 from noria.primitives.addresses import checksum_address
 from noria.primitives.formatting import count_of
 from noria.primitives.text import one_line
-from noria.work.runtimes import SCIENCE, pinned
 
-EXAMPLES: Final = examples("noria enclave list", "noria enclave list --rule rule.toml --json")
+app = typer.Typer()
 
 
-def list_enclaves(
+@command(app, examples=["noria enclave list", "noria enclave list --rule rule.toml --json"])
+async def list_enclaves(
     rule: Annotated[
         Path | None, typer.Option(help="Also show whether this rule accepts each enclave.", metavar="FILE")
     ] = None,
@@ -44,83 +33,55 @@ def list_enclaves(
 
     This machine verifies each quote. The ids of code and platform are those that a rule lists.
     """
-    answer = asyncio.run(_read(node, rule_option(rule, "--rule")))
-    if json_output:
-        print(json.dumps(answer, indent=2))
-    else:
-        _print(answer)
+    wanted = rule_option(rule, "--rule")
+    async with requester_access(node) as access:
+        survey = await survey_offers(access, wanted)
+    rows = [_fields(each) for each in survey.offers]
+    fields = {"miners": rows, "without_enclave": survey.without_enclave, "not_asked": survey.not_asked}
+    Output("\n".join(map(_describe, rows)), fields, indent=2).print(as_json=json_output)
+    if not json_output:
+        _note_other_miners(survey)
 
 
-async def _read(node: str | None, rule: EnclaveRule | None) -> dict[str, Any]:
-    async with requester_access(node) as access, await Connected(access).transport() as transport:
-        search = EnclaveSearch(EnclaveVerifier(access), transport)
-        candidates = await search.candidates()
-        if rule is not None and (listed := rule.miners) is not None:
-            candidates.sort(key=lambda each: each.miner not in listed)
-        asked = sorted(candidates[:ASKED_MAX], key=lambda each: (each.price, each.miner))
-        rows: list[dict[str, Any] | None] = []
-        for first in range(0, len(asked), ASKED_AT_ONCE):
-            group = asked[first : first + ASKED_AT_ONCE]
-            rows += await asyncio.gather(*(_row(search, each, rule) for each in group))
+def _fields(offer: EnclaveOffer) -> dict[str, Any]:
+    abilities = {"runtimes": offer.runtimes, "files": offer.takes_files}
     return {
-        "miners": [row for row in rows if row is not None],
-        "without_enclave": rows.count(None),
-        "not_asked": len(candidates) - len(asked),
+        "miner": checksum_address(offer.candidate.miner),
+        "wei_per_fuel": str(offer.candidate.price),
+        "bonded": offer.candidate.is_bonded,
+        "enclave": None if offer.claims is None else offer.claims.to_json() | abilities,
+        "accepted": offer.accepted,
+        "problem": offer.problem,
     }
 
 
-async def _row(
-    search: EnclaveSearch, candidate: Candidate, rule: EnclaveRule | None
-) -> dict[str, Any] | None:
-    """Describe a miner's offer; None if the miner says that it has no enclave."""
-    row: dict[str, Any] = {
-        "miner": checksum_address(candidate.miner),
-        "wei_per_fuel": str(candidate.price),
-        "bonded": candidate.is_bonded,
-        "enclave": None,
-        "accepted": None if rule is None else False,
-        "problem": "",
-    }
-    answer = await search.ask(candidate)
-    if isinstance(answer, EnclaveRejected):
-        return None if answer.objection is Objection.NO_ENCLAVE else row | {"problem": str(answer)}
-    try:
-        claims = (await search.verifier.describe(candidate.miner, answer)).claims
-        programs = search.programs[candidate.miner]
-        names = [name for name in ("python", SCIENCE) if pinned(name).program_id in programs]
-        row["enclave"] = claims.to_json() | {"runtimes": names or ["python"], "files": bool(programs)}
-        if rule is not None:
-            await search.verifier.accept(candidate.miner, answer, rule)
-            row["accepted"] = True
-        elif shortfall := find_shortfall(claims):
-            row["problem"] = f"refused by default, because {shortfall}"
-    except EnclaveRejected as rejection:
-        row["problem"] = str(rejection)
-    return row
+def _describe(row: dict[str, Any]) -> str:
+    title = f"{row['miner']}  {row['wei_per_fuel']} wei per fuel" + ("" if row["bonded"] else ", no bond")
+    facts = {}
+    if (enclave := row["enclave"]) is not None:
+        notice = f" ({SIMULATED_NOTICE})" if enclave["simulated"] else ""
+        advisories = one_line(", ".join(enclave["advisories"])) or "none"
+        facts = {
+            "enclave": f"{enclave['kind'].upper()}, {enclave['status']}{notice}",
+            "patches": f"TCB evaluation {enclave['evaluation']}; advisories: {advisories}",
+            "runs": ", ".join(enclave["runtimes"]) + ("" if enclave["files"] else "; no files"),
+            "code": enclave["code"],
+            "platform": enclave["platform"],
+        }
+    if row["problem"]:
+        facts["problem"] = one_line(row["problem"])
+    elif row["accepted"]:
+        facts["rule"] = "accepted"
+    return "\n  ".join([title, *render.fields(facts, width=8).splitlines()])
 
 
-def _print(answer: dict[str, Any]) -> None:
-    for row in answer["miners"]:
-        print(f"{row['miner']}  {row['wei_per_fuel']} wei per fuel" + ("" if row["bonded"] else ", no bond"))
-        if (enclave := row["enclave"]) is not None:
-            notice = f" ({SIMULATED_NOTICE})" if enclave["simulated"] else ""
-            print(f"  enclave   {enclave['kind'].upper()}, {enclave['status']}{notice}")
-            advisories = one_line(", ".join(enclave["advisories"])) or "none"
-            print(f"  patches   TCB evaluation {enclave['evaluation']}; advisories: {advisories}")
-            print(f"  runs      {', '.join(enclave['runtimes'])}" + "; no files" * (not enclave["files"]))
-            print(f"  code      {enclave['code']}")
-            print(f"  platform  {enclave['platform']}")
-        if row["problem"]:
-            print(f"  problem   {one_line(row['problem'])}")
-        elif row["accepted"]:
-            print("  rule      accepted")
-    if not answer["miners"]:
-        typer.echo(
+def _note_other_miners(survey: OfferSurvey) -> None:
+    if not survey.offers:
+        note(
             "no miner offers an enclave: start one with `noria mine --enclave`, or `noria network up "
-            "--enclaves` for tests",
-            err=True,
+            "--enclaves` for tests"
         )
-    elif answer["without_enclave"]:
-        typer.echo(f"{count_of(answer['without_enclave'], 'miner')} without an enclave", err=True)
-    if answer["not_asked"]:
-        typer.echo(f"{count_of(answer['not_asked'], 'miner')} not asked: list them in a --rule", err=True)
+    elif survey.without_enclave:
+        note(f"{count_of(survey.without_enclave, 'miner')} without an enclave")
+    if survey.not_asked:
+        note(f"{count_of(survey.not_asked, 'miner')} not asked: list them in a --rule")

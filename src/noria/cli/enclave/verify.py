@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
-import json
-import time
-from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from noria.attestation import quotes
-from noria.attestation.download import INTEL_PCS, CollateralUnavailable, download_collateral
-from noria.attestation.outdated import outdated_components
+from noria.attestation.download import INTEL_PCS
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import FRESH_SECONDS, SIMULATED_NOTICE, Claims
 from noria.cli.enclave.times import parse_time
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
-from noria.enclave.quote_files import read_collateral, read_quote
+from noria.cli.shared import render
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, note
+from noria.enclave.quote_check import RejectedQuote, check_quote
+from noria.enclave.quote_files import read_quote
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.times import format_time
 
-EXAMPLES: Final = examples(
-    "noria enclave verify quote.bin --collateral collateral.json --at 2025-07-01",
-    "noria enclave verify quote.hex --pccs https://localhost:8081 --json",
+app = typer.Typer()
+
+
+@command(
+    app,
+    examples=[
+        "noria enclave verify quote.bin --collateral collateral.json --at 2025-07-01",
+        "noria enclave verify quote.hex --pccs https://localhost:8081 --json",
+    ],
 )
-
-
 def verify(
     quote_file: Annotated[Path, typer.Argument(metavar="QUOTE", help="A quote, binary or hexadecimal.")],
     collateral_file: Annotated[
@@ -46,8 +48,7 @@ def verify(
     simulated: Annotated[
         bool, typer.Option("--simulated", help="Also accept a simulated enclave. Anyone can forge its quote.")
     ] = False,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Verify an SGX or TDX quote against Intel's root certificate.
 
     Exits with code 1 if the quote is not valid. A valid quote proves which code runs on which machine. You
@@ -57,54 +58,20 @@ def verify(
     if (collateral_file is None) == (pccs is None):
         raise BadArgument("name one source of collateral: --collateral FILE, --pccs URL or --pccs intel")
     quote = read_quote(quote_file)
-    is_simulated = quotes.is_simulated(quote)
-    outdated: list[str] = []
-    try:
-        if is_simulated and not simulated:
-            raise quotes.InvalidQuote(
-                "root", "Intel did not certify it: add --simulated to accept it in a test"
-            )
-        collateral = _collateral(quote, collateral_file, pccs)
-        with suppress(quotes.InvalidQuote):  # The verifier reports the reason.
-            outdated = outdated_components(quote, collateral)
-        # Read the clock after the download, because the service may just have issued the collateral.
-        moment = int(time.time()) if moment is None else moment
-        root = quotes.TEST_ROOT if is_simulated else quotes.INTEL_ROOT
-        claims = quotes.verify_quote(quote, collateral, moment, root=root)
-    except quotes.InvalidQuote as error:
-        message = str(error)
-        if error.kind == "expired":
-            message += ", or choose an earlier time with --at"
-        elif error.kind in ("unknown-tcb", "revoked-tcb") and outdated:
-            message += f" ({'; '.join(outdated)})"
-        if json_output:
-            print(
-                json.dumps(
-                    {"valid": False, "simulated": is_simulated, "error": error.kind, "message": message}
-                )
-            )
-        raise OperationError(f"{quote_file} is not valid{_notice(is_simulated)}: {message}") from None
-    if json_output:
-        shortfall = find_shortfall(claims)
-        findings = {"outdated": outdated} | ({"shortfall": shortfall.reason} if shortfall else {})
-        print(json.dumps({"valid": True, "at": moment, **claims.to_json(), **findings}))
-        return
-    print(one_line(f"{quote_file}: valid at {format_time(moment)}{_notice(claims.simulated)}"))
-    for name, value in _rows(claims, outdated, moment):
-        print(f"  {name:<13}{one_line(value)}")
-
-
-def _collateral(quote: bytes, file: Path | None, pccs: str | None) -> bytes:
-    if file is not None:
-        return read_collateral(file)
-    typer.echo("Downloading the collateral…", err=True)
-    url = INTEL_PCS if pccs == "intel" else str(pccs)
-    try:
-        return download_collateral(quote, url, early=True)
-    except CollateralUnavailable:
-        standard = download_collateral(quote, url)
-    typer.echo("warning: the service gave only Intel's standard requirements, which are a year old", err=True)
-    return standard
+    source = collateral_file or (INTEL_PCS if pccs == "intel" else str(pccs))
+    found = check_quote(quote, source, note, moment=moment, simulated=simulated)
+    if isinstance(found, RejectedQuote):
+        is_simulated = quotes.is_simulated(quote)
+        failure = OperationError(f"{quote_file} is not valid{_notice(is_simulated)}: {found.message}")
+        fields = {"valid": False, "simulated": is_simulated, "error": found.kind, "message": found.message}
+        return Output("", fields, failure=failure)
+    claims = found.claims
+    fields = {"valid": True, "at": found.moment, **claims.to_json(), "outdated": found.outdated}
+    if shortfall := find_shortfall(claims):
+        fields["shortfall"] = shortfall.reason
+    title = one_line(f"{quote_file}: valid at {format_time(found.moment)}{_notice(claims.simulated)}")
+    rows = [(f"  {name}", one_line(value)) for name, value in _rows(claims, found.outdated, found.moment)]
+    return Output(f"{title}\n{render.fields(rows)}", fields)
 
 
 def _notice(is_simulated: bool) -> str:

@@ -1,4 +1,4 @@
-"""Print the ids, sizes, prices and perplexity of language models."""
+"""Describes the ids, sizes, prices and perplexity of language models."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from dataclasses import asdict
 from typing import Any, Final
 
 import msgspec
-import typer
 
 from noria._core import ModelPlan
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_floor_price
 from noria.cli.shared.node_access import requester_access
-from noria.client.estimates.quotes import read_miners
+from noria.cli.shared.output import Output, warn
 from noria.client.providers.local_network import NoNode
 from noria.execution.spec.parameters import DEVNET
 from noria.inference.engine.fuel import step_fuel
@@ -31,26 +30,24 @@ RISE_MAX: Final = 1.02
 """A conversion that raises the perplexity by more than this factor gets a warning."""
 
 
-def report_model(
-    model: InstalledModel, node: str | None, perplexity: Perplexity | None, *, as_json: bool
-) -> None:
+async def report_model(model: InstalledModel, node: str | None, perplexity: Perplexity | None) -> Output:
     """Describe a model that has just been installed."""
-    row = _row(model, *asyncio.run(_fuel_price(node)))
+    row = _row(model, *await _fuel_price(node))
     if perplexity:
         row["perplexity"] = asdict(perplexity)
         if not perplexity.after <= RISE_MAX * perplexity.before:
-            typer.echo("warning: the conversion has made this model worse; test its answers", err=True)
-    print(_json(row) if as_json else _text(row))
+            warn("the conversion has made this model worse; test its answers")
+    # JSON has no NaN or infinity, which a ruined model's perplexity can be. msgspec makes them null.
+    return Output(_text(row), msgspec.json.decode(msgspec.json.encode(row)), indent=2)
 
 
-def report_models(models: list[InstalledModel], node: str | None, *, as_json: bool) -> None:
+async def report_models(models: list[InstalledModel], node: str | None) -> Output:
     """Describe the installed models."""
     if not models:
-        print("[]" if as_json else "no model is installed; try `noria model install smollm2`")
-        return
-    price = asyncio.run(_fuel_price(node))
+        return Output("no model is installed; try `noria model install smollm2`", [])
+    price = await _fuel_price(node)
     rows = [_row(model, *price) for model in models]
-    print(_json(rows) if as_json else "\n".join(map(_text, rows)))
+    return Output("\n".join(map(_text, rows)), rows, indent=2)
 
 
 async def _fuel_price(node: str | None) -> tuple[int, str]:
@@ -61,10 +58,10 @@ async def _fuel_price(node: str | None) -> tuple[int, str]:
                 return statistics.median_low(asks), "the miners' median price"
             return await read_floor_price(access), "the network's floor price"
     except TimeoutError:
-        typer.echo(f"warning: the node has not sent its prices within {PRICE_SECONDS} seconds", err=True)
+        warn(f"the node has not sent its prices within {PRICE_SECONDS} seconds")
     except (NoNode, ChainAccessError) as error:
         if node is not None:
-            typer.echo(f"warning: {describe(error)}", err=True)
+            warn(describe(error))
     return DEVNET.floor_min_wei, "a development network's floor price"
 
 
@@ -109,7 +106,3 @@ def _text(row: dict[str, Any]) -> str:
             f"({100 * (after / before - 1):+.1f} % on a sample of {measured['tokens']} tokens)"
         )
     return "\n  ".join(lines)
-
-
-def _json(value: object) -> str:
-    return msgspec.json.format(msgspec.json.encode(value), indent=2).decode()

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import command
 from noria.cli.shared.node_access import MaxPriceOption, NodeOption, address_option, amount_option
 from noria.cli.shared.server_options import CorsOption
 from noria.inference.gateway.settings import (
@@ -22,14 +22,20 @@ from noria.inference.gateway.settings import (
 )
 from noria.primitives.errors import BadArgument
 
-EXAMPLES: Final = examples(
-    'noria model serve smollm2 --budget "1 NOR"',
-    "noria model serve smollm2 --check before --receipts receipts",
-)
+app = typer.Typer()
+
 API_KEY_VARIABLE: Final = "NORIA_API_KEY"
 ANSWERS_PER_MINER: Final = 2
 
 
+@command(
+    app,
+    "serve",
+    examples=[
+        'noria model serve smollm2 --budget "1 NOR"',
+        "noria model serve smollm2 --check before --receipts receipts",
+    ],
+)
 def serve_model(
     model: Annotated[
         str, typer.Argument(help="Name or id of an installed model, or a built-in name.", metavar="MODEL")
@@ -80,28 +86,39 @@ def serve_model(
         raise BadArgument('--budget is 0: give an amount such as "1 NOR"')
     price = None if max_price is None else amount_option(max_price, "--max-price")
     named = tuple(dict.fromkeys(address_option(each, "--miner") for each in miner or ()))
-    api_key = os.environ.get(API_KEY_VARIABLE)
-    if api_key is not None and not ((api_key := api_key.strip()) and api_key.isascii()):
-        raise BadArgument(f"{API_KEY_VARIABLE} is empty or not ASCII: set another key, or unset it")
+    api_key = _read_api_key()
     origins = tuple(map(_origin, cors_origin or ()))
     if api_key is None and ("*" in origins or not is_loopback(host)):
         option = "--cors-origin '*'" if "*" in origins else f"--host {host!r}"
         raise BadArgument(
             f"{option} lets strangers spend your budget: set {API_KEY_VARIABLE} to a long secret"
         )
-    if receipts is not None:
-        receipts = receipts.expanduser().absolute()
-        try:
-            receipts.mkdir(mode=0o700, parents=True, exist_ok=True)
-        except OSError as error:
-            raise BadArgument(
-                f"--receipts: cannot create {receipts} ({error.strerror}): choose another folder"
-            ) from None
+    receipts = None if receipts is None else _receipts_folder(receipts)
 
-    from noria.operate.servers.model_server import Service, serve
+    from noria.cli.model.serve_output import serve_on_terminal
+    from noria.operate.servers.model_server import Service
 
     settings = GatewaySettings(check, checker, receipts, ANSWERS_PER_MINER * (len(named) or miners))
-    serve(model, Service(node, wei, miners, named, price, host, port, origins, max_tokens, settings, api_key))
+    service = Service(node, wei, miners, named, price, host, port, origins, max_tokens, settings, api_key)
+    serve_on_terminal(model, service)
+
+
+def _read_api_key() -> str | None:
+    api_key = os.environ.get(API_KEY_VARIABLE)
+    if api_key is not None and not ((api_key := api_key.strip()) and api_key.isascii()):
+        raise BadArgument(f"{API_KEY_VARIABLE} is empty or not ASCII: set another key, or unset it")
+    return api_key
+
+
+def _receipts_folder(receipts: Path) -> Path:
+    receipts = receipts.expanduser().absolute()
+    try:
+        receipts.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise BadArgument(
+            f"--receipts: cannot create {receipts} ({error.strerror}): choose another folder"
+        ) from None
+    return receipts
 
 
 def _origin(text: str) -> str:

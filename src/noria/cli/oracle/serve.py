@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import astuple
 from functools import partial
 from typing import Annotated, TypedDict
@@ -86,7 +85,8 @@ async def serve(
     trial = partial(check_source, source, args, checks, trusted=True, **accepted)
     settings = fetch_settings(checks, trusted=True)
     configure_logging("warning")
-    with FunctionSandbox(install=True) as sandbox, _until_signal():
+    _cancel_at_signals()
+    with FunctionSandbox(install=True) as sandbox, suppress(asyncio.CancelledError):
         async with Fetcher(settings) as fetcher, await await_node(node, _log) as access:
             await name_chain(node, access.url, access.facts)
             account = OracleAccount(access, key, _log)
@@ -100,15 +100,11 @@ async def serve(
     _log("stopped: reads of the feed revert once its last report is too old")
 
 
-@contextmanager
-def _until_signal() -> Iterator[None]:
-    """End the block quietly at SIGINT or SIGTERM."""
+def _cancel_at_signals() -> None:
     task = asyncio.current_task()
     assert task is not None
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    with suppress(asyncio.CancelledError):
-        yield
 
 
 def _log(message: str) -> None:

@@ -7,7 +7,9 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.shared.help import examples
+from noria.cli.shared import render
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.output import Output
 from noria.cli.shared.secrets import (
     KeystoreOption,
     PasswordFileOption,
@@ -25,33 +27,37 @@ app = typer.Typer(
 )
 
 
-@app.command(
+@command(
+    app,
     "new",
-    epilog=examples("noria account new", "noria account new --keystore ./keys --password-file password.txt"),
+    examples=["noria account new", "noria account new --keystore ./keys --password-file password.txt"],
 )
-def new(keystore: KeystoreOption = None, password_file: PasswordFileOption = None) -> None:
+def new(
+    keystore: KeystoreOption = None, password_file: PasswordFileOption = None, json_output: JsonOption = False
+) -> None:
     """Create an account and store its key, encrypted with a password."""
     password = read_password(password_file, "Password for the new account", confirm=True)
-    _announce(Keystore(keystore_folder(keystore)).create(password))
+    _announce(Keystore(keystore_folder(keystore)).create(password), json_output)
 
 
-@app.command("list", epilog=examples("noria account list"))
-def list_accounts(keystore: KeystoreOption = None) -> None:
+@command(app, "list", examples=["noria account list"])
+def list_accounts(keystore: KeystoreOption = None) -> Output:
     """List the address and key file of each account in the keystore."""
     folder = keystore_folder(keystore)
     accounts = Keystore(folder).list()
-    for stored in accounts:
-        print(f"{checksum_address(stored.address)}  {stored.path}")
     if not accounts:
         typer.echo(f"no accounts in {folder}: create one with `noria account new`", err=True)
+    text = render.fields((checksum_address(stored.address), stored.path) for stored in accounts)
+    return Output(text, {"accounts": [_fields(stored) for stored in accounts]})
 
 
-@app.command(
+@command(
+    app,
     "import",
-    epilog=examples(
+    examples=[
         "noria account import key.txt",
         "noria account import UTC--2026-01-01T00-00-00Z--f39f… --password-file password.txt",
-    ),
+    ],
 )
 def import_account(
     file: Annotated[
@@ -63,6 +69,7 @@ def import_account(
     ],
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
+    json_output: JsonOption = False,
 ) -> None:
     """Import a private key and store it, encrypted with a password.
 
@@ -75,9 +82,14 @@ def import_account(
     else:
         private_key = parse_private_key(content)
         password = read_password(password_file, "Password for the account", confirm=True)
-    _announce(Keystore(keystore_folder(keystore)).import_key(private_key, password))
+    _announce(Keystore(keystore_folder(keystore)).import_key(private_key, password), json_output)
 
 
-def _announce(stored: StoredAccount) -> None:
-    print(checksum_address(stored.address))
-    typer.echo(f"key file: {stored.path}", err=True)
+def _fields(stored: StoredAccount) -> dict[str, str]:
+    return {"address": checksum_address(stored.address), "key_file": str(stored.path)}
+
+
+def _announce(stored: StoredAccount, json_output: bool) -> None:
+    Output(checksum_address(stored.address), _fields(stored)).print(as_json=json_output)
+    if not json_output:
+        typer.echo(f"key file: {stored.path}", err=True)

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
-from noria.cli.shared.command import JsonOption
-from noria.cli.shared.help import examples
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, address_option, amount_option
-from noria.cli.shared.output import note, show
+from noria.cli.shared.output import Output, note
 from noria.client.wallet import new_wallet, open_wallet
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
@@ -29,34 +26,35 @@ AddressArgument = Annotated[
 ]
 
 
-@app.command("new", epilog=examples("noria wallet new", "NORIA_WALLET=./wallet noria wallet new"))
+@command(app, "new", examples=["noria wallet new", "NORIA_WALLET=./wallet noria wallet new"])
 def new(json_output: JsonOption = False) -> None:
     """Create a wallet and print its address.
 
     Each folder holds one wallet. An existing wallet is never overwritten.
     """
     made = new_wallet()
-    show(json_output, str(made), address=str(made), key_file=str(made.path))
+    Output(str(made), {"address": str(made), "key_file": str(made.path)}).print(as_json=json_output)
     if not json_output:
         typer.echo(f"key file: {made.path}", err=True)
 
 
-@app.command("address", epilog=examples("noria wallet address"))
-def address(json_output: JsonOption = False) -> None:
+@command(app, "address", examples=["noria wallet address"])
+def address() -> Output:
     """Print the wallet's address, creating the wallet if needed."""
     opened = open_wallet()
-    show(json_output, str(opened), address=str(opened), key_file=str(opened.path))
+    return Output(str(opened), {"address": str(opened), "key_file": str(opened.path)})
 
 
-@app.command(
+@command(
+    app,
     "balance",
-    epilog=examples(
+    examples=[
         "noria wallet balance",
         "noria wallet balance --child shop",
         "noria wallet balance 0x… --node http://127.0.0.1:8545",
-    ),
+    ],
 )
-def balance(
+async def balance(
     owner: AddressArgument = None,
     node: NodeOption = None,
     child: Annotated[
@@ -74,36 +72,32 @@ def balance(
     from noria.cli.wallet.funds import read_balance, read_child_balance
 
     holder = open_wallet(report=note).address if owner is None else address_option(owner, "ADDRESS")
-    wei, jobs = asyncio.run(
-        read_balance(node, holder) if child is None else read_child_balance(node, child, holder)
-    )
-    if json_output:
-        answer: dict[str, Any] = {
-            "address": checksum_address(holder),
-            "balance": format_amount(wei),
-            "wei": str(wei),
-            "locked_wei": None if jobs is None else str(sum(int(job["locked_wei"]) for job in jobs)),
-            "jobs": jobs,
-        }
-        print(json.dumps(answer))
-        return
-    print(format_amount(wei), flush=True)
-    for job in jobs or ():
-        amount = short_amount(int(job["locked_wei"]))
-        typer.echo(f"{amount} more is locked in job {job['job']}, {job['returns']}", err=True)
+    if child is None:
+        wei, jobs = await read_balance(node, holder)
+    else:
+        wei, jobs = await read_child_balance(node, child, holder)
+    fields = {
+        "address": checksum_address(holder),
+        "balance": format_amount(wei),
+        "wei": str(wei),
+        "locked_wei": None if jobs is None else str(sum(int(job["locked_wei"]) for job in jobs)),
+        "jobs": jobs,
+    }
+    Output(format_amount(wei), fields).print(as_json=json_output)
+    if not json_output:
+        for job in jobs or ():
+            amount = short_amount(int(job["locked_wei"]))
+            note(f"{amount} more is locked in job {job['job']}, {job['returns']}")
 
 
-@app.command(
-    "faucet", epilog=examples("noria wallet faucet", "noria wallet faucet --amount '5 NOR' --to 0x…")
-)
-def faucet(
+@command(app, "faucet", examples=["noria wallet faucet", "noria wallet faucet --amount '5 NOR' --to 0x…"])
+async def faucet(
     amount: Annotated[str, typer.Option(help="Amount to request.", metavar="AMOUNT")] = "100 NOR",
     to: Annotated[
         str | None, typer.Option("--to", help="Recipient.", metavar="ADDRESS", show_default="the wallet")
     ] = None,
     node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+) -> Output:
     """Get NOR on a group's network or a local one.
 
     In a group, the issuer of your invitation pays, up to its allowance; a member pays from its own account.
@@ -113,6 +107,6 @@ def faucet(
 
     wei = amount_option(amount, "--amount")
     receiver = open_wallet().address if to is None else address_option(to, "--to")
-    answer = asyncio.run(draw_faucet(node, receiver, wei))
+    answer = await draw_faucet(node, receiver, wei)
     text = f"{answer['address']} received {answer['amount']} in block {answer['block']}"
-    show(json_output, f"{text}; balance {answer['balance']}", **answer)
+    return Output(f"{text}; balance {answer['balance']}", answer)

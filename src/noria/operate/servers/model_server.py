@@ -3,46 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-import os
 import signal
-import sys
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 import uvloop
-
-from noria.cli.shared.node_access import requester_access
-from noria.client.job.setup import Connected
+from noria.client.stored_jobs.chain import Connect
 from noria.client.stored_jobs.closing import close_orphaned
 from noria.client.stored_jobs.store import opened_journal
-from noria.client.wallet import Wallet, open_wallet
+
+from noria.client.job.setup import Connected
+from noria.client.wallet import Wallet
 from noria.inference.gateway.app import GatewayApp
-from noria.inference.gateway.errors import LOGGER
 from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.hiring import open_model_job
 from noria.inference.gateway.settings import HOST, CheckerKind, GatewaySettings, is_loopback
 from noria.inference.gateway.standing_job import StandingJob
-from noria.inference.models.builtin import resolve_model
-from noria.inference.models.store import InstalledModel, ModelStore
+from noria.inference.models.store import InstalledModel
 from noria.inference.streaming.job import StreamingJob
 from noria.market.requester.verification.local_execution import PoolExecution
-from noria.node.logs import configure_logging
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.error_text import DEBUG_VARIABLE
 from noria.primitives.formatting import short_amount
-from noria.primitives.text import one_line
 from noria.primitives.types import Address, Hash32, Wei
 from noria.rpc.config import RpcConfig
-from noria.rpc.http.server import HttpServer, check_address
+from noria.rpc.http.server import HttpServer
 from noria.work.folders import compiled_folder
-from noria.work.runtimes import stderr_progress
+
+Report = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """The command's parsed options."""
+    """What the gateway may spend on which miners, and where and for whom it listens."""
 
     node: str | None
     budget: Wei
@@ -57,29 +51,39 @@ class Service:
     api_key: str | None = field(repr=False)
 
 
-def serve(name: str, service: Service) -> None:
-    """Serve a model until a signal arrives or its job is cancelled."""
-    configure_logging("error")
-    logging.basicConfig(format="%(message)s")
-    if os.environ.get(DEBUG_VARIABLE) == "1":
-        LOGGER.setLevel(logging.DEBUG)
-    check_address(service.host, service.port)
-    with stderr_progress() as progress:
-        model = resolve_model(name, ModelStore(), progress=progress)
+def serve(
+    model: InstalledModel,
+    wallet: Wallet,
+    service: Service,
+    connect: Connect,
+    report: Report,
+    on_ready: Report,
+) -> None:
+    """Serve a model until a signal arrives or its job is cancelled, and then claim the unspent budget.
+
+    `on_ready` receives the base URL. `report` must not raise, because that could prevent the refund.
+    """
     with suppress(asyncio.CancelledError):
-        uvloop.run(_serve(model, open_wallet(), service))
+        uvloop.run(_serve(model, wallet, service, connect, report, on_ready))
 
 
-async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> None:
+async def _serve(
+    model: InstalledModel,
+    wallet: Wallet,
+    service: Service,
+    connect: Connect,
+    report: Report,
+    on_ready: Report,
+) -> None:
     task = asyncio.current_task()
     assert task is not None
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # Respect `nohup`.
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    async with requester_access(service.node, pays=True) as access, AsyncExitStack() as stack:
+    async with connect(service.node) as access, AsyncExitStack() as stack:
 
         def open_job(budget: int) -> AbstractAsyncContextManager[StreamingJob]:
-            _note(f"looking for miners of {model.name}, with a budget of {short_amount(budget)}")
+            report(f"looking for miners of {model.name}, with a budget of {short_amount(budget)}")
             return open_model_job(
                 Connected(access),
                 wallet,
@@ -88,14 +92,14 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
                 miners=service.miners,
                 max_price=service.max_price,
                 named=service.named,
-                notify=_note,
+                notify=report,
                 guided=True,
             )
 
-        job = StandingJob(open_job, service.budget, _note)
+        job = StandingJob(open_job, service.budget, report)
         local = PoolExecution(model.guided_source, compiled_folder(), requester=wallet.address)
         stack.callback(local.close)
-        gateway = Gateway(model, job, local, service.settings, _note)
+        gateway = Gateway(model, job, local, service.settings, report)
         app = GatewayApp(
             gateway,
             max_tokens=service.max_tokens,
@@ -107,14 +111,16 @@ async def _serve(model: InstalledModel, wallet: Wallet, service: Service) -> Non
         server.bind()
         await server.start()
         tasks = BackgroundTasks("serve-model", expected=(Exception,))
-        stack.push_async_callback(_close, job, tasks, service, access.genesis_root)
+        stack.push_async_callback(_close, job, tasks, service, access.genesis_root, connect, report)
         stack.push_async_callback(server.stop)
         stack.push_async_callback(gateway.stop)
-        _privacy_notice(service.settings)
+        _privacy_notice(service.settings, report)
         if not is_loopback(service.host):
-            _note("the traffic is plain HTTP, so the network can read key and text: put a TLS proxy in front")
+            report(
+                "the traffic is plain HTTP, so the network can read key and text: put a TLS proxy in front"
+            )
         tasks.spawn(local.prepare())
-        tasks.spawn(_announce(job, model.name, _url(service.host, server.port)))
+        tasks.spawn(_announce(job, model.name, _url(service.host, server.port), report, on_ready))
         # The job must outlive the requests.
         await asyncio.shield(tasks.spawn(job.run()))
 
@@ -124,35 +130,35 @@ def _url(host: str, port: int) -> str:
     return f"http://[{host}]:{port}/v1" if ":" in host else f"http://{host}:{port}/v1"
 
 
-def _privacy_notice(settings: GatewaySettings) -> None:
+def _privacy_notice(settings: GatewaySettings, report: Report) -> None:
     readers = "answers or checks" if settings.checker is CheckerKind.MINER else "answers"
-    _note(f"privacy: each miner that {readers} a request can read it. No text reaches the chain.")
-    _note("a miner that is caught cheating loses your further orders, but not its bond")
+    report(f"privacy: each miner that {readers} a request can read it. No text reaches the chain.")
+    report("a miner that is caught cheating loses your further orders, but not its bond")
 
 
-async def _announce(job: StandingJob, name: str, url: str) -> None:
+async def _announce(job: StandingJob, name: str, url: str, report: Report, on_ready: Report) -> None:
     await job.ready.wait()
-    _note(f"serving {name} until Ctrl-C; the base URL for OpenAI's clients is")
-    print(url, flush=True)
+    report(f"serving {name} until Ctrl-C; the base URL for OpenAI's clients is")
+    on_ready(url)
 
 
-async def _close(job: StandingJob, tasks: BackgroundTasks, service: Service, chain: Hash32) -> None:
+async def _close(
+    job: StandingJob,
+    tasks: BackgroundTasks,
+    service: Service,
+    chain: Hash32,
+    connect: Connect,
+    report: Report,
+) -> None:
     """Close the job, and claim its refund if that is due soon."""
     if job.number:
-        _note(f"closing job {job.number}; if you interrupt this, `noria job cancel` claims the refund")
+        report(f"closing job {job.number}; if you interrupt this, `noria job cancel` claims the refund")
     elif not job.ready.is_set():
-        _note("stopping; if a job was being opened, `noria job cancel` refunds its budget")
+        report("stopping; if a job was being opened, `noria job cancel` refunds its budget")
     await tasks.stop()
     if job.number:
-        _note(f"spent {short_amount(job.spent)} of {short_amount(service.budget)}; claiming the rest")
+        report(f"spent {short_amount(job.spent)} of {short_amount(service.budget)}; claiming the rest")
         with opened_journal() as journal:
             for stored in journal.leftovers(chain):
                 if stored.number == job.number:
-                    connect = partial(requester_access, pays=True)
-                    _note(await close_orphaned(service.node, journal, stored, connect))
-
-
-def _note(text: str) -> None:
-    # A closed terminal must not prevent the refund.
-    with suppress(OSError):
-        print(one_line(text), file=sys.stderr, flush=True)
+                    report(await close_orphaned(service.node, journal, stored, connect))
