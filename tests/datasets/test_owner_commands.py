@@ -257,6 +257,23 @@ async def test_an_approval_shows_tries_and_stores_the_script(hospital: Hospital)
     assert permit.script == SCRIPT.encode()
 
 
+@pytest.mark.long
+async def test_with_json_the_owner_still_sees_what_it_approves(hospital: Hospital) -> None:
+    await hospital.ok(*PUBLISH)
+    done = await hospital.run(
+        "approve", "cardio", "risk.py", "--for", ANN, "--argument", "min_age=18", "--yes", "--json"
+    )
+    assert "   1 | def main(min_age):\n" in done.stderr
+    assert "returns 20\n" in done.stderr
+    approved = json.loads(done.stdout)
+    assert approved["script"] == f"0x{script_hash(SCRIPT.encode()).hex()}"
+    assert [each["accounts"] for each in approved["approvals"]] == [[ANN]]
+    shown = json.loads(await hospital.ok("script", "cardio", "risk.py", "--json"))
+    assert shown == approved | {"source": SCRIPT}
+    revoked = json.loads(await hospital.ok("revoke", "cardio", "--all", "--json"))
+    assert revoked == {"revoked": 1, "approvals": []}
+
+
 async def test_a_revocation_needs_no_node_and_says_what_remains(hospital: Hospital, monkeypatch) -> None:
     await hospital.ok(*PUBLISH)
     monkeypatch.setenv("NORIA_NODE", "not a node")

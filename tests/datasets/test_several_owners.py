@@ -315,6 +315,8 @@ def test_a_trial_runs_on_each_sample_and_explains_a_key_that_was_a_tuple(study, 
     assert json.loads(done.stdout) == {"north": {"['a', 4]": "north"}, "south": {"['a', 4]": "south"}}
     assert done.stderr.count("a label of several levels") == 1
     assert "unchecked" not in done.stderr
+    flagged = noria_here(capsys, "data", "try", *study.files, "age=4", "--node", study.url, "--json")
+    assert flagged.stdout == done.stdout
 
     async def cell(files):
         return try_data(files, study.script, {"age": (1, 2)}, node=study.url, progress=None)

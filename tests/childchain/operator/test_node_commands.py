@@ -94,7 +94,9 @@ def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine):
         assert first["child"] == second["child"] == 1
         process.terminate()
         assert process.wait() == 0
-    assert "has 1099.99" in noria("child", "retire", "shop", environment=machine).stdout
+    retired = json.loads(noria("child", "retire", "shop", "--json", environment=machine).stdout)
+    assert (retired["child"], retired["account"]) == (1, first["operator"])
+    assert int(retired["balance_wei"]) // 10**16 == 109_999
     refused(machine, 1, "noria child take shop", "start", "shop")
     with running(machine, "take", "shop"), running(machine, "follow", "1", "--challenge") as (_, follower):
         assert follower["operator"] == first["operator"]

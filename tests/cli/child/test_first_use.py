@@ -133,7 +133,8 @@ def test_a_user_gets_all_money_out_after_the_operator_is_killed(
     status = json.loads(succeed("child", "status", "1", "--account", account, "--json"))
     assert (status["operator"], status["withdrawals"]) == (None, [])
     assert int(status["balance_wei"]) < 10**9
-    succeed("child", "add", "ruin", "1")
+    added = json.loads(succeed("child", "add", "ruin", "1", "--json"))
+    assert (added["name"], added["number"]) == ("ruin", 1)
     assert re.search(r"1 +ruin +none", succeed("child", "status"))
 
 

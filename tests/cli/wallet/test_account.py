@@ -111,3 +111,15 @@ def test_an_empty_keystore_lists_nothing_and_says_so(keystore: Path) -> None:
     outcome = noria("account", "list", "--keystore", keystore)
     assert (outcome.returncode, outcome.stdout) == (0, "")
     assert str(keystore) in outcome.stderr
+
+
+@pytest.mark.long
+def test_json_names_each_address_and_key_file(keystore: Path, password_file: Path, tmp_path: Path) -> None:
+    def report(*words):
+        return json.loads(noria("account", *words, "--keystore", keystore, "--json").stdout)
+
+    assert report("list") == {"accounts": []}
+    imported = report("import", file_with(tmp_path / "key.txt", KEY), "--password-file", password_file)
+    assert imported == {"address": ADDRESS, "key_file": str(Keystore(keystore).list()[0].path)}
+    made = report("new", "--password-file", password_file)
+    assert report("list")["accounts"] in ([imported, made], [made, imported])

@@ -1,5 +1,6 @@
 """The owner's commands, from a killed first deployment to the refund, against real hosts."""
 
+import json
 import signal
 import stat
 import subprocess
@@ -62,6 +63,8 @@ def test_the_life_of_an_application(tmp_path, monkeypatch):
         assert 50 * NOR < before - balance() < 51 * NOR
         assert owner.says("app", "get", "book", "-d", "a") == "one:a"
         assert "\\x1b[2Jwrote a\n" in owner.says("app", "logs", "book")
+        entries = json.loads(owner.says("app", "logs", "book", "--json"))["entries"]
+        assert any("\x1b[2Jwrote a" in each["text"] for each in entries)
 
         Path("variables").write_text("GREETING=two:")
         Path("book/book.txt").write_text("hidden")

@@ -81,7 +81,9 @@ async def test_a_text_is_asked_for_escaped_and_verified(world):
     await world.chain.transact(world.chain.signers[0], answer_call(1, report, b"high\x1b[2J"))
     assert await asking == r'"high\u001b[2J"'
     assert "all 3 records" in await world.succeed("verify", "1")
-    assert "was answered" in await world.succeed("explain", "1")
+    explained = await world.succeed("explain", "1")
+    assert "was answered" in explained
+    assert json.loads(await world.succeed("explain", "1", "--json")) == {"lines": explained.splitlines()}
     for unknown in ("0", "2"):
         assert_one_line_error(await world.run("verify", unknown), 1, "1 to 1")
 
