@@ -91,7 +91,7 @@ class Letter:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A request's result. 
+    """A request's result.
 
     The child pays the message relayer, which the contracts call `courier`, the `cost`, but at most the
     request's budget.

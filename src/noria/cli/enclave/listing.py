@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.cli.job.confidential import rule_option
+from noria.batch.job.confidential import rule_option
 from noria.cli.shared import render
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access

@@ -7,14 +7,13 @@ import signal
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass, field
-from functools import partial
 
 import uvloop
+
+from noria.client.job.setup import Connected
 from noria.client.stored_jobs.chain import Connect
 from noria.client.stored_jobs.closing import close_orphaned
 from noria.client.stored_jobs.store import opened_journal
-
-from noria.client.job.setup import Connected
 from noria.client.wallet import Wallet
 from noria.inference.gateway.app import GatewayApp
 from noria.inference.gateway.gateway import Gateway
