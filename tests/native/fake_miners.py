@@ -13,6 +13,7 @@ from noria.bindings.market.values import JobState
 from noria.market.messages import Failure, NativeOffer, Piece, Read, decode_request
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
@@ -258,9 +259,11 @@ async def native_job(
         {miner.address: miner.machine for miner in miners},
         journal=journal,
         spool_folder=spool,
-        warn_machine=warn,
-        warn_waiting=lambda message: warn(message),
-        warn_budget=lambda message: warn(message),
+        notices=Notices(
+            machine=warn,
+            waiting=lambda message: warn(message),
+            budget=lambda message: warn(message),
+        ),
         queue_seconds=queue,
     )
     running = asyncio.create_task(job.run())

@@ -68,7 +68,7 @@ async def test_a_reverted_raise_lowers_the_cap(world):
     await world.miner()
     job, before = await world.job(), head(world)
     cap = int(job.view().places[0].cap)
-    await job._chain.raise_cap(job.number, 0, cap)
+    await job.lifecycle.chain.raise_cap(job.number, 0, cap)
     await world.mine_until(lambda: job.view().free == "0")
     fork(world, before)
     await world.mine_until(lambda: job.view().free == job.view().places[0].cap == str(cap))
@@ -84,8 +84,8 @@ async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(
     cap = PRICE * AnswerUnit(answer).fuel_bound_at(40 * RECORD.size)
     miner, job = await world.miner(), await world.job(2 * cap)
     with monkeypatch.context() as patch:
-        patch.setattr("noria.market.requester.directed.job.RAISE_RETRY_SECONDS", 1000.0)
-        patch.setattr(job._chain, "raise_cap", refuse)
+        patch.setattr("noria.market.requester.lifecycle.job.RAISE_RETRY_SECONDS", 1000.0)
+        patch.setattr(job.lifecycle.chain, "raise_cap", refuse)
         with pytest.raises(MinerLost, match="used up"):
             await ask(job, miner.address, answer).result()
     await until(lambda: job.view().done)
@@ -94,7 +94,7 @@ async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(
     with pytest.raises(NoMiners, match="could not be raised: no money for gas"):
         await job.choose(0, exclude=[miner.address])
 
-    job._raise_at = 0.0
+    job.lifecycle._raise_at = 0.0
     await ask(job, miner.address, new_answer(world.model, 20)).result()
     assert (await read_assignments(world.chain, job.number))[0].cap > cap
 
@@ -107,6 +107,5 @@ async def test_a_job_that_returns_to_its_first_number_still_counts_its_vouchers(
     fork(world, branch)
     await world.mine_until(lambda: job.number == number)
     assert (job.spent, job.remaining) == (result.cost, remaining)
-    with pytest.raises(NoMiners):
-        await job.choose(0)
+    assert (await answered(world, job)).replicas[0].receipt.index == 1
     assert not world.journal.bans(world.chain.genesis_root)

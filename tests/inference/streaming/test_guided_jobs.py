@@ -61,7 +61,7 @@ async def test_a_stranger_earns_no_royalty_from_the_guided_id(world, is_guided):
     world.chain.market.publish(50, world.installed.guided_id)
     job, notes = await world.hire(guided=True)
     assert (job.is_guided, "royalty" not in "".join(notes)) == (is_guided, is_guided)
-    assert (await job._chain.job(job.number)).royalty == 0
+    assert (await job.lifecycle.chain.job(job.number)).royalty == 0
 
 
 @pytest.mark.parametrize("world", [[without_wages]], indirect=True)
@@ -70,7 +70,7 @@ async def test_a_models_developer_keeps_the_royalty(world):
     world.chain.market.publish(50, world.installed.program_id)
     job, _ = await world.hire(guided=True)
     assert not job.is_guided
-    assert (await job._chain.job(job.number)).royalty > 0
+    assert (await job.lifecycle.chain.job(job.number)).royalty > 0
 
 
 async def test_a_full_list_keeps_every_plain_id(tmp_path, monkeypatch):

@@ -112,7 +112,7 @@ async def test_dear_tokens_get_a_short_lead_and_long_inputs_leave_no_blob(world)
     await job.start(miner.address, StreamOrder(os.urandom(1_900_000), 10**8)).result()
     assert Put not in kinds
     stream = job.start(miner.address, StreamOrder(b"", 10**13, lambda size: size * 10**10))
-    assert job._assignments[miner.address].due() - job.spent == 104 * 10**9 * PRICE
+    assert job._assignment_of(miner.address).due() - job.spent == 104 * 10**9 * PRICE
     stream.cancel()
 
 

@@ -169,7 +169,7 @@ async def test_another_miner_continues_an_answer(world, monkeypatch, fault):
         elif fault == "silent":
             patch.setattr(unit_stream, "SILENT_SECONDS", 0.01)
             first.tamper = freeze
-            job._assignments[first.address].has_news.set()  # The open poll has the old time limit.
+            job._assignment_of(first.address).channel.has_news.set()  # The open poll has the old time limit.
         else:
             patch.setattr(unit_stream, "STALL_SECONDS", 0.0)
             stream.extend()

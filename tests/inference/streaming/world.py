@@ -84,7 +84,10 @@ class Chain(EngineAccess):
 class Miner:
     """A miner whose answers a test can alter or delay with ``async tamper(request, answer)``."""
 
-    def __init__(self, world, number, store, memory_bytes, install):
+    def __init__(self, world, number, store, memory_bytes, install, *, pinned=None, start_native=None):
+        self._pinned = pinned or {}
+        self._start_native = start_native
+        self.on_request = None
         self.world, self.key, self.store = world, key_of(number), store
         self.address, self.tamper = self.key.address, None
         self._memory_bytes, self._install = memory_bytes, install
@@ -108,13 +111,17 @@ class Miner:
         journal = await open_journal(folder / "journal.sqlite", root, self.address)
         stack.push_async_callback(journal.close)
         uploads = UploadStore(
-            folder, quota_bytes=64 << 20, pinned={}, program_bytes_max=1 << 20, durable=False
+            folder, quota_bytes=64 << 20, pinned=self._pinned, program_bytes_max=1 << 20, durable=False
         )
         stack.callback(uploads.close)
         models = OfferedModels(
             self.store, self._memory_bytes, transport if self._install else None, workers=1
         )
         stack.push_async_callback(models.close)
+        native = None
+        if self._start_native is not None:
+            host = self._start_native(SimpleNamespace(folder=folder, journal=journal))
+            native = await stack.enter_async_context(host)
         signer = ReceiptSigner(root, self.key, b"secret", lambda _: WEIGHT)
         context = MinerContext(
             access=chain,
@@ -127,8 +134,9 @@ class Miner:
             signer=signer,
             domain=chain.market.domain,
             rules=await read_rules(chain),
-            pinned=frozenset(),
+            pinned=frozenset(self._pinned),
             models=models,
+            native=native,
         )
         self.service = MinerService(context, transport, protocol.name)
         self.service.answer = self._answer
@@ -138,6 +146,8 @@ class Miner:
         chain.contacts[self.address] = MinerContact(transport.peer_id, tuple(transport.addresses))
 
     async def _answer(self, request):
+        if self.on_request is not None:
+            await self.on_request(decode_request(request.data))
         answer = await MinerService.answer(self.service, request)
         if self.tamper is None:
             return answer

@@ -13,6 +13,7 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.primitives.types import NOR, Wei
@@ -137,11 +138,13 @@ async def running_job(
         journal=journal,
         estimates=estimates,
         clock=asyncio.get_running_loop().time,
-        warn_cover=(uncovered if uncovered is not None else []).append,
-        warn_replicas=(replicated if replicated is not None else []).append,
-        warn_machine=(warned if warned is not None else []).append,
-        warn_miners=(missing if missing is not None else []).append,
-        warn_waiting=(told if told is not None else []).append,
+        notices=Notices(
+            cover=(uncovered if uncovered is not None else []).append,
+            replicas=(replicated if replicated is not None else []).append,
+            machine=(warned if warned is not None else []).append,
+            miners=(missing if missing is not None else []).append,
+            waiting=(told if told is not None else []).append,
+        ),
     )
     task = asyncio.get_running_loop().create_task(runner.run())
     job = RunningJob(runner, chain, miners, task)

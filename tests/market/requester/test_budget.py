@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from noria.market.requester.budget import (
     START_UNITS,
@@ -100,13 +100,14 @@ def test_a_voucher_never_falls_and_never_passes_the_cap(cap: int, totals: list[i
 
 
 def test_a_budget_warns_once_when_most_is_spent() -> None:
-    job_budget = JobBudget(total=100, free=50)
-    job_budget.add_assignment(0, 1, 50).receive(79)
+    job_budget = JobBudget(total=100)
+    job_budget.assignments[0] = AssignmentBudget(1, 50)
+    job_budget.assignments[0].receive(79)
     assert not job_budget.should_warn()
     job_budget.assignments[0].receive(1)
     assert job_budget.should_warn()
     assert not job_budget.should_warn()
-    job_budget.top_up(100)
+    job_budget.set_total(200)
     job_budget.assignments[0].receive(100)
     assert job_budget.should_warn()
 
@@ -119,8 +120,8 @@ def test_first_shares_leave_nearly_all_free() -> None:
 
 @pytest.mark.parametrize("amount", [0, -1, 101])
 def test_a_cap_is_raised_by_what_is_free(amount: int) -> None:
-    job_budget = JobBudget(total=200, free=100)
-    job_budget.add_assignment(0, 1, 100)
+    job_budget = JobBudget(total=200)
+    job_budget.assignments[0] = AssignmentBudget(1, 100)
     with pytest.raises(BudgetViolation):
         job_budget.begin_raise(0, amount)
 
@@ -132,10 +133,9 @@ class Jobs(RuleBasedStateMachine):
         super().__init__()
         self.budget = 10**9
         share = first_share(self.budget, 3, 0)
-        self.job_budget = JobBudget(total=self.budget, free=self.budget)
+        self.job_budget = JobBudget(total=self.budget)
         for k in range(3):
-            self.job_budget.free -= share
-            self.job_budget.add_assignment(k, price=k + 1, cap=share)
+            self.job_budget.assignments[k] = AssignmentBudget(price=k + 1, cap=share)
         self.signed = {0: 0, 1: 0, 2: 0}
 
     @rule(
@@ -172,14 +172,15 @@ class Jobs(RuleBasedStateMachine):
         if amount:
             self.job_budget.begin_raise(k, amount)
 
-    @precondition(lambda self: self.job_budget.raising)
-    @rule(ok=st.booleans())
-    def end_raise(self, ok: bool) -> None:
-        self.job_budget.end_raise(next(iter(self.job_budget.raising)), ok=ok)
+    @rule(k=st.integers(0, 2), ok=st.booleans())
+    def end_raise(self, k: int, ok: bool) -> None:
+        assignment = self.job_budget.assignments[k]
+        assignment.cap += ok * assignment.raising
+        assignment.raising = 0
 
     @rule(amount=st.integers(1, 10**8))
     def top_up(self, amount: int) -> None:
-        self.job_budget.top_up(amount)
+        self.job_budget.set_total(self.budget + amount)
         self.budget += amount
 
     @rule(k=st.integers(0, 2))
@@ -194,7 +195,7 @@ class Jobs(RuleBasedStateMachine):
             == job_budget.total
             == self.budget
         )
-        assert sum(job_budget.raising.values()) <= job_budget.free
+        assert sum(each.raising for each in job_budget.assignments.values()) <= job_budget.free
         for assignment in job_budget.assignments.values():
             assert assignment.verified <= assignment.received <= assignment.allowed <= assignment.cap
 

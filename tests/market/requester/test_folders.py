@@ -77,7 +77,7 @@ async def until(condition):
 
 
 def states(job):
-    return [assignment.state for assignment in job.runner.assignments]
+    return [assignment.channel.state for assignment in job.runner.assignments]
 
 
 def reasons(job):
@@ -211,7 +211,7 @@ async def test_a_relayed_miner_is_spared_a_large_folder_of_small_chunks(make, ch
     miners = [miner(0), miner(1)]
     async with job_of(*miners, replicas=1) as job:
         await until(lambda: states(job) == ["ready"] * 2)
-        job.runner.assignments[0]._is_relayed = lambda: True
+        job.runner.assignments[0].check_relay = lambda: True
         right(await ended(job.order(*inputs(10), folder=make(chunks=chunks, chunk_bytes=CHUNK_BYTES))))
     assert [len(each.uploads) for each in miners] == [0 if is_spared else chunks, chunks]
 
@@ -516,7 +516,7 @@ async def test_a_wrong_file_or_a_claim_of_weight_bans_the_miner(make, fault, rea
     async with job_of(miner(0, **fault), miner(1), miner(2), local_runs=local_runs) as job:
         right(await ended(job.order(*inputs(6), folder=make())))
         assert states(job) == ["banned", "ready", "ready"]
-        assert reason in job.runner.assignments[0].reason
+        assert reason in job.runner.assignments[0].channel.reason
 
 
 @virtually

@@ -60,8 +60,8 @@ def right(wanted: list[TrackedUnit]) -> None:
 
 async def banned(job: RunningJob, k: int) -> str:
     assignment = job.runner.assignments[k]
-    assert assignment.state == "banned"
-    return assignment.reason
+    assert assignment.channel.state == "banned"
+    return assignment.channel.reason
 
 
 async def test_units_go_to_as_many_miners_as_there_are_replicas() -> None:
@@ -164,7 +164,7 @@ async def test_colluding_liars_are_caught_by_the_sample() -> None:
         wanted = job.order(*inputs(10))
         await job.results(wanted)
         right(wanted)
-        assert {job.runner.assignments[k].state for k in (0, 1)} == {"banned"}
+        assert {job.runner.assignments[k].channel.state for k in (0, 1)} == {"banned"}
         assert job.chain.calls.count("extend") >= 1
 
 
@@ -243,9 +243,9 @@ async def test_a_batch_of_something_else_is_not_approved(change: object) -> None
         await job.results(wanted)
         right(wanted)
         async with asyncio.timeout(10):
-            while job.runner.assignments[0].state != "banned":
+            while job.runner.assignments[0].channel.state != "banned":
                 await asyncio.sleep(0.01)
-        assert "wrong root or sums" in job.runner.assignments[0].reason
+        assert "wrong root or sums" in job.runner.assignments[0].channel.reason
         [assignment] = miners[0].assignments.values()
         assert not assignment.approved
 
@@ -289,7 +289,7 @@ async def test_a_miner_that_stood_still_goes_on_over_the_same_line() -> None:
         await job.results(job.order(*inputs(4)))
         miners[1].behaviour.answers = False
         async with asyncio.timeout(20):
-            while job.runner.assignments[1].state == "ready":
+            while job.runner.assignments[1].channel.state == "ready":
                 await asyncio.sleep(0.01)
         miners[1].behaviour.answers = True
         wanted = job.order(*inputs(10, "later"))
@@ -584,7 +584,7 @@ async def test_a_reorganisation_gives_the_job_another_number() -> None:
         chain.stored = replace(chain.job_now, number=9)
         chain.rows = [replace(row, job=9) for row in chain.rows]
         async with asyncio.timeout(10):
-            while job.runner.number != 9 or len(job.runner.assignments) != 2:
+            while job.runner.lifecycle.number != 9 or len(job.runner.assignments) != 2:
                 await asyncio.sleep(0.01)
         wanted = job.order(*inputs(10, "later"))
         await job.results(wanted)
@@ -603,7 +603,7 @@ async def test_a_node_that_is_away_for_a_while_hinders_no_result() -> None:
 
         job.chain.job = away  # type: ignore[method-assign]
         async with asyncio.timeout(10):
-            while "cannot query the node" not in job.runner.problem:
+            while "cannot query the node" not in job.runner.lifecycle.problem:
                 await asyncio.sleep(0.01)
         assert "connection refused" in str(explain(job.runner.view()))
         wanted = job.order(*inputs(10, "meanwhile"))
@@ -611,7 +611,7 @@ async def test_a_node_that_is_away_for_a_while_hinders_no_result() -> None:
         right(wanted)
         job.chain.job = ask  # type: ignore[method-assign]
         async with asyncio.timeout(10):
-            while job.runner.problem:
+            while job.runner.lifecycle.problem:
                 await asyncio.sleep(0.01)
 
 
@@ -620,7 +620,7 @@ async def test_no_miner_can_be_drawn() -> None:
         job.chain.refuses.add("assign")
         [wanted] = job.order(b"unit")
         async with asyncio.timeout(10):
-            while "could not be drawn" not in job.runner.problem:
+            while "could not be drawn" not in job.runner.lifecycle.problem:
                 await asyncio.sleep(0.01)
         assert "no-miner" in [reason.name for reason in explain(job.runner.view()).reasons]
         await job.results([wanted])
@@ -653,7 +653,7 @@ async def test_a_reorganisation_takes_the_job_away_for_a_while() -> None:
         stored, rows = chain.job_now, list(chain.rows)
         chain.stored = None
         async with asyncio.timeout(10):
-            while "reverted job 7" not in job.runner.problem:
+            while "reverted job 7" not in job.runner.lifecycle.problem:
                 await asyncio.sleep(0.01)
         assert "waits for a block again" in str(explain(job.runner.view()))
         # The opening is in a block again; the miners are drawn anew, in another order.

@@ -6,7 +6,7 @@ import pytest
 
 from noria.bindings.market.calls import MINERS_MAX
 from noria.market.requester.errors import NoMiners
-from noria.market.requester.job import REFUSED_BLOCKS
+from noria.market.requester.lifecycle.draw import REFUSED_BLOCKS
 from noria.market.requester.rebalancing import BUSY_SECONDS
 from tests.market.requester.fakes import Behaviour, FakeMiner, truth
 from tests.market.requester.verification.test_audits import audited, virtually

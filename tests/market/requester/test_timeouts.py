@@ -99,7 +99,7 @@ async def test_all_miners_are_banned() -> None:
     async with running_job(miners, patience=0.8) as job:
         await is_running(job)
         job.runner.assignments[0].ban("it lied")
-        job.runner.assignments[1].close("not-mining")
+        job.runner.assignments[1].channel.close("not-mining")
         [wanted] = job.order(b"unit")
         await job.results([wanted])
         with pytest.raises(JobStalled, match="is banned: it lied"):

@@ -76,7 +76,7 @@ def test_a_close_that_times_out_has_a_reason() -> None:
         async with running_job(miners(True, True)) as job:
             await job.results(job.order(b"unit"))
             job.chain.close = never  # type: ignore[method-assign]
-        assert "yet: no node confirmed the transaction within 20 s" in job.runner.problem
+        assert "yet: no node confirmed the transaction within 20 s" in job.runner.lifecycle.problem
 
     run_virtually(scenario())
 

@@ -58,6 +58,7 @@ from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import PoolExecution
@@ -260,12 +261,14 @@ class JobThread:
             local_runs=self._local_runs,
             journal=journal,
             estimates=self.estimates,
-            warn_budget=lambda message: self._warn(message, BudgetRunsOut),
-            warn_cover=lambda message: self._warn(message, BudgetExceedsCover),
-            warn_replicas=lambda message: self._warn(message, NotCovered),
-            warn_machine=lambda message: self._warn(message, MachineTrouble),
-            warn_waiting=self._warn_waiting,
-            warn_miners=self._warn_network,
+            notices=Notices(
+                budget=lambda message: self._warn(message, BudgetRunsOut),
+                cover=lambda message: self._warn(message, BudgetExceedsCover),
+                replicas=lambda message: self._warn(message, NotCovered),
+                machine=lambda message: self._warn(message, MachineTrouble),
+                waiting=self._warn_waiting,
+                miners=self._warn_network,
+            ),
             is_paused=self._is_paused,
         )
         return runner, config

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -10,18 +10,15 @@ from msgspec.structs import replace
 
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
 from noria.market import messages
-from noria.market.messages import Allow, Follow, Followed, Ordered, Partial, Position, Result
-from noria.market.requester.assignment.state import (
-    APPROVAL_WAIT_MILLISECONDS,
+from noria.market.messages import Allow, Follow, Followed, Ordered, Partial, Position, Result, Welcome
+from noria.market.requester.assignment.channel import (
     IDLE_WAIT_MILLISECONDS,
+    MinerChannel,
 )
-from noria.market.requester.budget import AssignmentBudget
-from noria.market.requester.directed.assignment import DirectedAssignment
 from noria.market.requester.errors import MinerLost, UnitCancelled, plain_text
-from noria.market.requester.job_config import JobTerms
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
+from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
 from noria.work.units.ids import blob_id, unit_id
@@ -39,18 +36,24 @@ AVOID_SECONDS: Final = 60.0
 """How long other miners are preferred to one that has not finished a unit."""
 
 
-class StreamingAssignment(DirectedAssignment):
+class StreamingAssignment:
     """One miner's streamed units and their vouchers."""
 
     def __init__(
         self,
-        claimant: Claimant,
-        terms: JobTerms,
-        budget: AssignmentBudget,
+        channel: MinerChannel,
         writer: JournalWriter,
         on_change: Callable[[], None],
     ) -> None:
-        super().__init__(claimant, terms, budget, writer, on_change)
+        channel.attach(self)
+        self.channel = channel
+        self.claimant = channel.claimant
+        self.budget = channel.budget
+        self.started = 0
+        self._clock = channel.clock
+        self._writer = writer
+        self._wants_flush = False
+        self._on_change = on_change
         self.units: dict[int, UnitStream] = {}
         self._avoided_until = self._clock()
 
@@ -59,12 +62,12 @@ class StreamingAssignment(DirectedAssignment):
     @property
     def is_usable(self) -> bool:
         """Whether the miner accepts a unit now."""
-        return self.state == "ready" and len(self.units) < UNITS_MAX
+        return self.channel.is_ready and len(self.units) < UNITS_MAX
 
     @property
     def is_settled(self) -> bool:
-        """Whether the miner has an approval for all its work, or cannot get one."""
-        return self.state != "ready" or (not self.units and self._receipts.is_complete)
+        """Whether the miner has an approval for all its work."""
+        return not self.units and self.channel.receipts.is_complete
 
     @property
     def rank(self) -> tuple[bool, int]:
@@ -74,7 +77,7 @@ class StreamingAssignment(DirectedAssignment):
     @property
     def is_free(self) -> bool:
         """Whether the miner has more workers than units of this job, and has not failed lately."""
-        return self.rank < (False, self._workers)
+        return self.rank < (False, self.channel.workers)
 
     @property
     def owed(self) -> int:
@@ -93,7 +96,7 @@ class StreamingAssignment(DirectedAssignment):
     def view(self) -> AssignmentView:
         """Return a snapshot."""
         running = sum(bool(unit.output) for unit in self.units.values())
-        return replace(super().view(), window=UNITS_MAX, ordered=len(self.units), running=running)
+        return replace(self.channel.view(), window=UNITS_MAX, ordered=len(self.units), running=running)
 
     # ------------------------------------------------------------ commands from the job
 
@@ -101,12 +104,12 @@ class StreamingAssignment(DirectedAssignment):
         """Queue a unit. It fails at once if the miner is not usable."""
         self.started += 1
         number = self.started
-        unit = UnitStream(self.claimant.miner, self.budget.price, order, self._wake, model_bytes)
+        unit = UnitStream(self.claimant.miner, self.budget.price, order, self.channel.wake, model_bytes)
         if self.is_usable:
             self.units[number] = unit
-            self.has_orders.set()
+            self.channel.has_orders.set()
         else:
-            unit.end(self._lost(self.reason or "it takes no further unit now"))
+            unit.end(self._lost(self.channel.reason or "it takes no further unit now"))
         return unit
 
     def watch(self) -> None:
@@ -125,13 +128,16 @@ class StreamingAssignment(DirectedAssignment):
                 unit.abandon(self._lost("it has stalled" if unit.output else "it did not begin in time"))
             is_first = False
 
-    def flush(self, error: Exception) -> None:
-        """Abandon all running units with `error`, and ask for a batch once they have ended."""
-        self._wants_flush = True
+    def abandon(self, error: Exception) -> None:
+        """End all running units with `error`."""
         for unit in self.units.values():
             if not unit.is_cancelled:
                 unit.abandon(error)
-        self._wake()
+
+    def flush(self) -> None:
+        """Ask for a batch once all units have ended."""
+        self._wants_flush = True
+        self.channel.wake()
 
     def _lost(self, reason: str) -> MinerLost:
         self._avoided_until = self._clock() + AVOID_SECONDS
@@ -141,16 +147,23 @@ class StreamingAssignment(DirectedAssignment):
 
     # ------------------------------------------------------------ connection state
 
-    def _on_back(self, known: Container[int]) -> None:
+    def on_welcome(self, welcome: Welcome) -> None:
         """Forget the abandoned units that the miner has lost."""
-        self.units = {number: unit for number, unit in self.units.items() if number in known}
+        self.units = {number: unit for number, unit in self.units.items() if number in welcome.known}
         for unit in self.units.values():
             unit.is_accepted = True
+        self.channel.set_ready()
+        self._on_change()
 
-    def _on_down(self, reason: str) -> None:
+    def on_invalid_claim(self, reason: str) -> None:
+        """Ban the miner."""
+        self.channel.ban(reason)
+
+    def on_down(self, reason: str) -> None:
         """Abandon all units, so that other miners can continue them at once."""
         for unit in self.units.values():
             unit.abandon(self._lost(reason))
+        self._on_change()
 
     # ------------------------------------------------------------ orders
 
@@ -170,29 +183,25 @@ class StreamingAssignment(DirectedAssignment):
             self._on_failure(number, answer.refused[0].reason, answer.refused[0].message)
         elif number in self.units:
             self.units[number].is_accepted = True
-            self.has_news.set()
+            self.channel.has_news.set()
 
     def next_voucher(self) -> Allow | None:
         """Return a voucher if the miner needs a higher one."""
         budget = self.budget
-        if min(budget.cap, self.due(AHEAD_RECORDS // 2)) > budget.allowed and not self.ended.is_set():
+        if min(budget.cap, self.due(AHEAD_RECORDS // 2)) > budget.allowed and not self.channel.is_over:
             budget.allow(self.due())
-        return self._unsent_voucher()
+        return self.channel.next_voucher()
 
     # ------------------------------------------------------------ polls
 
     def next_poll(self) -> Follow:
         """Return a poll with all pending confirmations, cancellations and approvals."""
-        approvals = [] if self.budget.is_banned else self._receipts.approvals()
         wait = HEARTBEAT_MILLISECONDS if self.units else IDLE_WAIT_MILLISECONDS
-        return Follow(
-            self.terms.job,
-            self.claimant.k,
-            APPROVAL_WAIT_MILLISECONDS if approvals else wait,
-            taken=sorted(self._to_acknowledge),
+        return self.channel.poll(
+            Follow,
+            wait,
             cancel=[number for number, unit in self.units.items() if unit.is_cancelled and unit.is_accepted],
             allow=self.next_voucher(),
-            approvals=approvals,
             flush=self._wants_flush and not self.units,
             received=[Position(number, len(unit.output)) for number, unit in self.units.items()],
         )
@@ -200,7 +209,7 @@ class StreamingAssignment(DirectedAssignment):
     def on_followed(self, poll: Follow, answer: Followed) -> None:
         """Apply the answer to a poll, after `on_result` has had its results."""
         collected = answer.collected
-        self._on_answer(poll, collected)
+        self.channel.on_answer(poll, collected)
         for each in answer.partials:
             if (unit := self._find(each.number)) is not None:
                 if unit.order.fuel_bound is None:
@@ -208,22 +217,22 @@ class StreamingAssignment(DirectedAssignment):
                 self._receive(unit, each)
         for failure in collected.failures:
             self._on_failure(failure.number, failure.reason, failure.message)
-            self._to_acknowledge.add(failure.number)
+            self.channel.to_acknowledge.add(failure.number)
         if answer.partials or collected.results or collected.failures:
-            self.has_news.set()
+            self.channel.has_news.set()
 
     def wants(self, result: Result) -> bool:
         """Return whether a result is new, so that `on_result` must get it with its output."""
         if self._find(result.number) is not None:
-            self._check_length(result.output_bytes)
+            self.channel.check_length(result.number, result.output_bytes)
             return True
-        self._on_repeated(result)
+        self.channel.on_repeated(result)
         return False
 
     def on_result(self, result: Result, output: bytes) -> None:
         """Check a result against its order and the streamed output, and end its unit."""
         unit = self.units.get(result.number)
-        if unit is None or self.ended.is_set():
+        if unit is None or self.channel.is_over:
             return
         order = unit.order
         input_id = blob_id(unit.order.input)
@@ -237,22 +246,23 @@ class StreamingAssignment(DirectedAssignment):
             result,
             output,
             self.claimant,
-            self.terms.rules,
-            unit=unit_id(self.terms.program, input_id, limit),
+            self.channel.terms.rules,
+            unit=unit_id(self.channel.terms.program, input_id, limit),
             fuel_limit=limit,
             input_bytes=len(order.input),
             seal=None,
             price=self.budget.price,
-            find_proof=partial(self._receipts.find_proof, result.index),
+            find_proof=partial(self.channel.receipts.find_proof, result.index),
         )
         self._receive(unit, _last_partial(unit, result, output, is_shortened=is_shortened))
-        self._count(signed)
+        self.channel.receive(signed.receipt)
+        self.channel.verify(signed.receipt)
         del self.units[result.number]
-        self._to_acknowledge.add(result.number)
+        self.channel.to_acknowledge.add(result.number)
         unit.fuel = result.fuel
         verified = VerifiedResult(
             unit_id=signed.receipt.unit_id,
-            program=self.terms.program,
+            program=self.channel.terms.program,
             input_id=input_id,
             fuel_limit=limit,
             status=signed.receipt.status,
@@ -269,7 +279,7 @@ class StreamingAssignment(DirectedAssignment):
         self._on_change()
 
     def _receive(self, unit: UnitStream, part: Partial) -> None:
-        self._check_length(part.offset + len(part.data))
+        self.channel.check_length(part.number, part.offset + len(part.data))
         if self.budget.received + part.fuel * self.budget.price > self.budget.allowed:
             raise InvalidClaim(f"it claimed more fuel for unit {part.number} than its voucher covers")
         unit.receive(part)
@@ -288,7 +298,7 @@ class StreamingAssignment(DirectedAssignment):
         else:
             unit.end(self._lost(f"{reason}: {message}"))
         if reason in ("closing", "program"):
-            self.close(f"{reason}: {message}")
+            self.channel.close(f"{reason}: {message}")
         self._on_change()
 
 

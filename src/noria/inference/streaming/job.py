@@ -1,4 +1,4 @@
-"""A private, directed job whose owner chooses the miner of each unit."""
+"""A private job with named miners, whose owner chooses the miner of each unit."""
 
 from __future__ import annotations
 
@@ -8,27 +8,34 @@ from collections.abc import Container
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from noria.inference.streaming.assignment import StreamingAssignment
 from noria.inference.streaming.session import StreamingSession
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
-from noria.market.requester.assignment.connection import Connection
-from noria.market.requester.budget import AssignmentBudget
-from noria.market.requester.directed.job import DirectedJob, Exchange
-from noria.market.requester.errors import BudgetSpent, JobClosed, NoMiners, first_of
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.assignment.session import MinerSession
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners, first_of
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
-from noria.market.requester.job_config import JobTerms
-from noria.market.requester.verification.claim_checks import Claimant
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.notices import NO_NOTICES, Notices
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
+from noria.market.requester.status import JobView
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
 
 CHOOSE_SECONDS: Final = 10.0
 
 
-class StreamingJob(DirectedJob[StreamingAssignment]):
+class StreamingJob:
     """Runs units on the miners that `config.plan` names. Use it from one event loop.
 
     The job checks receipts and fuel claims, but compares no results: its owner does, and calls `ban`.
-    Call `close` even if `open` fails. The parameters are those of `JobRunner`.
+    Call `close` even if `open` fails. The parameters are those of `JobLifecycle`.
     Set the attributes before `open`.
     """
 
@@ -39,13 +46,73 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
     model_bytes: int = 0
     """The size of the files that a miner may have to load before a unit's first output."""
 
+    def __init__(
+        self,
+        chain: JobContract,
+        transport: WorkTransport,
+        config: JobConfig,
+        *,
+        journal: JobJournal | None = None,
+        notices: Notices = NO_NOTICES,
+    ) -> None:
+        config.plan.require_named_miners()
+        self._clock = asyncio.get_running_loop().time
+        self.lifecycle: JobLifecycle[StreamingAssignment] = JobLifecycle(
+            self, chain, transport, config, journal=journal, notices=notices, clock=self._clock
+        )
+        self._assignments = self.lifecycle.roster.current
+        self._budget = self.lifecycle.budget
+        self._changed = asyncio.Event()
+        self._running: asyncio.Task[None] | None = None
+
+    @property
+    def number(self) -> int:
+        """The job's number on chain; 0 until it is open."""
+        return self.lifecycle.number
+
+    @property
+    def is_closed_on_chain(self) -> bool:
+        """Whether the chain has confirmed the closing."""
+        return self.lifecycle.is_closed_on_chain
+
+    @property
+    def miners(self) -> list[Address]:
+        """The hired miners that are neither banned nor gone for good."""
+        return [each.claimant.miner for each in self._assignments if not each.channel.is_over]
+
+    @property
+    def spent(self) -> int:
+        """The price in wei of all output so far."""
+        return sum(each.owed for each in self._assignments)
+
     @property
     def remaining(self) -> int:
-        """The wei that no voucher covers, and that the requester is therefore certain to get back."""
-        allowed = {miner: each.budget.allowed for miner, each in self._assignments.items()}
-        for (miner, _, _), each in self._superseded.items():
-            allowed[miner] = max(allowed[miner], each.budget.allowed)
-        return max(0, self._total - sum(allowed.values()))
+        """The wei that no voucher covers on any branch, and that the requester is certain to get back."""
+        allowed: dict[Address, int] = {}
+        for each in self.lifecycle.roster.everyone:
+            allowed[each.claimant.miner] = max(allowed.get(each.claimant.miner, 0), each.budget.allowed)
+        return max(0, self._budget.total - sum(allowed.values()))
+
+    async def open(self) -> None:
+        """Open the job and start to connect. Raise `JobError`, `ChainAccessError` or `JournalError`."""
+        await self.lifecycle.open()
+        self._running = asyncio.create_task(self.lifecycle.run())
+
+    async def top_up(self, amount: int) -> None:
+        """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""
+        await self.lifecycle.top_up(amount)
+
+    async def wait_closed(self) -> str:
+        """Wait until the job takes no more units, and return the reason."""
+        await self.lifecycle.ended.wait()
+        return self.lifecycle.end_reason
+
+    async def close(self) -> None:
+        """Cancel all units, approve the last batches and close the job on chain."""
+        self.lifecycle.end()
+        self._running = self._running or asyncio.create_task(self.lifecycle.run())
+        if not self._running.cancelled():
+            await self._running
 
     # ------------------------------------------------------------ units
 
@@ -80,7 +147,9 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
                 return min(preferred or usable, key=lambda each: each.rank).claimant.miner
             if self._clock() >= deadline:
                 reason = (
-                    first_of({each.reason for each in candidates} - {""}) or self._problem or "all are busy"
+                    first_of({each.channel.reason for each in candidates} - {""})
+                    or self.lifecycle.problem
+                    or "all are busy"
                 )
                 raise NoMiners(f"no miner of job {self.number} is available ({reason}): try again later")
             with suppress(TimeoutError):
@@ -88,56 +157,92 @@ class StreamingJob(DirectedJob[StreamingAssignment]):
                     await self._changed.wait()
 
     def _candidates(self, fuel: int, exclude: Container[Address]) -> list[StreamingAssignment]:
-        if self._ended.is_set():
-            raise JobClosed(self._end_reason)
+        if self.lifecycle.ended.is_set():
+            raise JobClosed(self.lifecycle.end_reason)
         if not self._assignments:
             return []  # The node has not shown the job yet.
-        hired = [self._assignments[miner] for miner in self.miners]
+        hired = [each for each in self._assignments if not each.channel.is_over]
         payable = [
             each
             for each in hired
-            if each.owed + fuel * each.budget.price <= each.budget.cap + each.budget.raising + self._free
+            if each.owed + fuel * each.budget.price
+            <= each.budget.cap + each.budget.raising + self._budget.available
         ]
         if hired and not payable:
             price = exact_amount(Wei(fuel * min(each.budget.price for each in hired)))
             raise BudgetSpent(
-                f"{exact_amount(self.spent)} of {exact_amount(self._total)} is spent, "
+                f"{exact_amount(self.spent)} of {exact_amount(self._budget.total)} is spent, "
                 f"and no miner's share of the rest covers {price}: start again with a larger budget"
             )
         if found := [each for each in payable if each.claimant.miner not in exclude]:
             return found
-        problem = f" ({self._problem})" if self._problem else ""
+        problem = f" ({self.lifecycle.problem})" if self.lifecycle.problem else ""
         raise NoMiners(f"job {self.number} has no further miner that it can use{problem}: try again later")
 
     def start(self, miner: Address, order: StreamOrder) -> UnitStream:
         """Send a unit to one of the job's miners."""
-        assignment = self._assignments[miner]
+        assignment = self._assignment_of(miner)
         unit = assignment.start(order, self.model_bytes)
         self._fund(assignment)
         return unit
 
     def ban(self, miner: Address, reason: str) -> None:
         """Stop using and paying one of the job's miners, also in the user's later jobs."""
-        self._assignments[miner].ban(reason)
+        self._assignment_of(miner).channel.ban(reason)
 
-    def _hire(
-        self, claimant: Claimant, terms: JobTerms, budget: AssignmentBudget, connection: Connection
-    ) -> tuple[StreamingAssignment, Exchange]:
-        assignment = StreamingAssignment(claimant, terms, budget, self._writer, self._changed.set)
-        return assignment, StreamingSession(assignment, connection).exchange
-
-    def _on_tick(self) -> None:
-        for assignment in self._assignments.values():
-            self._fund(assignment)
-            assignment.watch()
+    def _assignment_of(self, miner: Address) -> StreamingAssignment:
+        for assignment in self.lifecycle.roster.everyone:
+            if assignment.claimant.miner == miner:
+                return assignment
+        raise KeyError(miner)
 
     def _fund(self, assignment: StreamingAssignment) -> None:
         """Raise a working miner's cap before it runs out, because that takes a block."""
         budget = assignment.budget
-        step = self._config.plan.share // 2
+        step = self.lifecycle.config.plan.share // 2
         is_working = any(not unit.is_cancelled for unit in assignment.units.values())
-        if not is_working or budget.raising or not self._free or self._clock() < self._raise_at:
+        if not is_working or budget.raising or not self._budget.available or not self.lifecycle.may_raise:
             return
         if (missing := assignment.due() + step - budget.cap) > 0:
-            budget.raising = min(self._free, max(missing, step))
-            self._tasks.spawn(self._raise_cap(assignment))
+            self.lifecycle.raise_cap(assignment.channel, min(self._budget.available, max(missing, step)))
+
+    # ------------------------------------------------------------ the workload
+
+    def on_assigned(self, channel: MinerChannel) -> StreamingAssignment:
+        """Return the assignment of a new miner."""
+        return StreamingAssignment(channel, self.lifecycle.writer, self._changed.set)
+
+    async def serve(self, assignment: StreamingAssignment, session: MinerSession) -> None:
+        """Carry an assignment's messages."""
+        await session.run(StreamingSession(assignment, session.connection).exchange)
+
+    def tick(self) -> float:
+        """Raise caps, and abandon stalled units."""
+        for assignment in self._assignments:
+            self._fund(assignment)
+            assignment.watch()
+        return TICK_SECONDS
+
+    def on_funded(self) -> None:
+        """Let `choose` consider the miners that the job can now pay."""
+        self._changed.set()
+
+    def on_ended(self, error: JobError) -> None:
+        """Abandon all units."""
+        self._changed.set()
+        for assignment in self._assignments:
+            assignment.abandon(JobClosed(str(error)))
+
+    def view(self) -> JobView:
+        """Return a snapshot of the job."""
+        view = self.lifecycle.view()
+        units = sum(each.started for each in self._assignments)
+        done = sum(each.done for each in view.places)
+        return replace(
+            view,
+            spent=str(self.spent),
+            units=units,
+            done=done,
+            stopped=units - done - sum(each.ordered for each in view.places),
+            fuel=sum(each.fuel for each in view.places),
+        )

@@ -38,7 +38,7 @@ class StreamingSession:
                 polling: set[int] = set()
                 tasks = [group.create_task(self._poll(polling, index)) for index in range(POLLS_MAX)]
                 tasks.append(group.create_task(self._order()))
-                await self._assignment.ended.wait()
+                await self._assignment.channel.ended.wait()
                 for task in tasks:
                     task.cancel()
         except ExceptionGroup as errors:
@@ -48,9 +48,9 @@ class StreamingSession:
         assignment = self._assignment
         claimant = self._assignment.claimant
         while True:
-            assignment.has_orders.clear()
+            assignment.channel.has_orders.clear()
             if (found := assignment.next_order()) is None:
-                await assignment.has_orders.wait()
+                await assignment.channel.has_orders.wait()
                 continue
             number, order = found
             unit = messages.Unit(number, order.fuel_limit, await self._parts(order.input))
@@ -75,9 +75,9 @@ class StreamingSession:
         assignment = self._assignment
         connection = self._connection
         while True:
-            while polling and not assignment.has_news.is_set():
-                await assignment.has_news.wait()
-            assignment.has_news.clear()
+            while polling and not assignment.channel.has_news.is_set():
+                await assignment.channel.has_news.wait()
+            assignment.channel.has_news.clear()
             polling.add(index)
             poll = assignment.next_poll()
             timeout = poll.wait_milliseconds / 1000 + unit_stream.SILENT_SECONDS

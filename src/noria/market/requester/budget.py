@@ -180,24 +180,18 @@ class JobBudget:
     ----------
     total
         The whole budget, including top-ups.
-    free
-        Amount that is not in any cap yet.
     assignments
         Budgets by assignment index.
-    raising
-        Pending raises by assignment index.
     """
 
     total: int
-    free: int
     assignments: dict[int, AssignmentBudget] = field(default_factory=dict)
-    raising: dict[int, int] = field(default_factory=dict)
     _warned: bool = False
 
-    def add_assignment(self, k: int, price: int, cap: int) -> AssignmentBudget:
-        """Add an assignment with its on-chain price and cap."""
-        budget = self.assignments[k] = AssignmentBudget(price=price, cap=cap)
-        return budget
+    @property
+    def free(self) -> int:
+        """The amount that is in no cap."""
+        return max(0, self.total - sum(budget.cap for budget in self.assignments.values()))
 
     @property
     def spent(self) -> int:
@@ -207,7 +201,7 @@ class JobBudget:
     @property
     def available(self) -> int:
         """The free amount minus pending raises."""
-        return self.free - sum(self.raising.values())
+        return max(0, self.total - sum(each.cap + each.raising for each in self.assignments.values()))
 
     def plan_raise(self, k: int, due: int, *, others: int) -> int:
         """Return the amount by which to raise a cap now, or 0.
@@ -225,7 +219,7 @@ class JobBudget:
             Number of other usable assignments.
         """
         budget = self.assignments[k]
-        if budget.is_banned or k in self.raising:
+        if budget.is_banned or budget.raising:
             return 0
         in_flight = due - budget.verified
         if due + in_flight <= budget.cap:
@@ -249,21 +243,12 @@ class JobBudget:
         """
         if amount <= 0 or amount > self.available:
             raise BudgetViolation(f"cannot raise a cap by {amount} wei: {self.free} wei are free")
-        self.raising[k] = self.assignments[k].raising = amount
+        self.assignments[k].raising = amount
 
-    def end_raise(self, k: int, *, ok: bool) -> None:
-        """Apply a pending raise, or discard it if it failed."""
-        amount = self.raising.pop(k, 0)
-        self.assignments[k].raising = 0
-        if ok:
-            self.free -= amount
-            self.assignments[k].cap += amount
-
-    def top_up(self, amount: int) -> None:
-        """Add money to the budget."""
-        self.total += amount
-        self.free += amount
-        self._warned = False
+    def set_total(self, total: int) -> None:
+        """Adopt the budget on chain. After a top-up, the user gets another warning."""
+        self._warned = self._warned and total <= self.total
+        self.total = total
 
     def spent_message(self, done: int, cost: int) -> str:
         """Return the error message for an exhausted budget.
@@ -280,6 +265,12 @@ class JobBudget:
             f"the budget is used up: {spent} of {budget} spent on {done:,} units, and the next one "
             f'costs about {price}; call executor.top_up("1 NOR"), then resubmit the failed calls'
         )
+
+    def warning(self) -> str:
+        """Return the message for a budget that is mostly spent."""
+        spent = exact_amount(self.spent)
+        budget = exact_amount(self.total)
+        return f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
 
     def should_warn(self) -> bool:
         """Return True once, when most of the budget is spent."""

@@ -87,6 +87,11 @@ class JobPlan:
     deadline: int = 0
     developer: Address | None = None
 
+    def require_named_miners(self) -> None:
+        """Raise `ValueError` unless the job names its miners and is private."""
+        if self.public or not self.named:
+            raise ValueError("this kind of job must name its miners and must not be public")
+
 
 @dataclass(frozen=True, slots=True)
 class OpenedJob:

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
+from noria.market.requester.assignment.channel import ChannelState
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.errors import (
     JobStalled,
@@ -13,8 +14,8 @@ from noria.market.requester.errors import (
     NoEnclave,
     NoMachine,
     first_of,
-    plain_text,
 )
+from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.status import JobView, explain
 from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
@@ -38,15 +39,13 @@ class Watchdog:
         view: Callable[[], JobView],
         *,
         patience: float,
-        warn_waiting: Callable[[str], None],
-        warn_miners: Callable[[str], None],
+        notices: Notices,
         clock: Callable[[], float],
     ) -> None:
         self._scheduler = scheduler
         self._assignments = assignments
         self._view = view
-        self._warn_waiting = warn_waiting
-        self._warn_miners = warn_miners
+        self._notices = notices
         self._clock = clock
         self._patience = patience
         self._timer = StallTimer(patience, clock)
@@ -78,7 +77,7 @@ class Watchdog:
     def _report(self, topic: Hashable, message: str) -> None:
         if topic not in self._reported:
             self._reported.add(topic)
-            self._warn_miners(message)
+            self._notices.miners(message)
 
     def _check_miners(self) -> None:
         self.report_substitution()
@@ -86,9 +85,10 @@ class Watchdog:
         longest = 0.0
         reasons = set()
         for assignment in self._assignments:
-            if assignment.state == "unreachable" and assignment.down_since is not None:
-                seconds = now - assignment.down_since
-                reason = plain_text(assignment.reason, 500)
+            channel = assignment.channel
+            if channel.state is ChannelState.UNREACHABLE and channel.down_since is not None:
+                seconds = now - channel.down_since
+                reason = channel.reason
                 longest = max(longest, seconds)
                 reasons.add(reason)
                 if seconds >= REPORT_SECONDS:
@@ -112,7 +112,7 @@ class Watchdog:
         if not assignments or not scheduler.live or scheduler.is_running_locally:
             return
         if all(each.is_over and each.terms.custody is not None for each in assignments):
-            reasons = first_of({plain_text(each.reason, 500) for each in assignments})
+            reasons = first_of({each.channel.reason for each in assignments})
             scheduler.fail_all(NoEnclave(f"no miner of the job is left ({reasons}): start a new job"))
 
     def _check_program(self) -> None:
@@ -142,7 +142,7 @@ class Watchdog:
         progress = (counts.done, counts.failed, counts.stopped, counts.messages, len(self._assignments))
         self._timer.observe((signs, progress), is_moving=is_moving)
         if self._timer.should_notify():
-            self._warn_waiting(first_line(explain(self._view())))
+            self._notices.waiting(first_line(explain(self._view())))
         if self._timer.is_over:
             view = self._view()
             message = stalled_message(explain(view), self._timer.waited)

@@ -7,7 +7,7 @@ import dataclasses
 import math
 import secrets
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,21 +19,22 @@ from noria.market.messages import (
     NO_ROOM,
     NOT_MEMBER,
     REASON_CHARACTERS_MAX,
-    UNIT_NUMBERS_MAX,
     Allow,
     Collect,
     Collected,
     NativeOffer,
     Result,
+    Welcome,
 )
-from noria.market.requester.assignment.state import APPROVAL_WAIT_MILLISECONDS
-from noria.market.requester.budget import AssignmentBudget
-from noria.market.requester.directed.assignment import DirectedAssignment
+from noria.market.requester.assignment.channel import (
+    APPROVAL_WAIT_MILLISECONDS,
+    FINAL_REFUSALS,
+    MinerChannel,
+)
 from noria.market.requester.errors import plain_text
-from noria.market.requester.job_config import JobTerms
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
+from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.native.calls import UNREADABLE, Call
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
@@ -54,7 +55,7 @@ SETUP_SECONDS: Final = 3_600.0
 """How long a miner may install packages and copy files, on top of a call's time limit."""
 
 
-class NativeAssignment(DirectedAssignment):
+class NativeAssignment:
     """One miner's calls, its room for more, and the vouchers that release its results.
 
     `on_change` gets the unit whose attempts have changed, if any. Without a `spool_folder`, no files arrive.
@@ -75,19 +76,24 @@ class NativeAssignment(DirectedAssignment):
 
     def __init__(
         self,
-        claimant: Claimant,
-        terms: JobTerms,
-        budget: AssignmentBudget,
+        channel: MinerChannel,
         writer: JournalWriter,
         machine: NativeOffer,
         spool_folder: Path | None,
         on_change: Callable[[NativeUnit | None], None],
     ) -> None:
-        super().__init__(claimant, terms, budget, writer, partial(on_change, None))
+        channel.attach(self, (*FINAL_REFUSALS, NOT_MEMBER, "no-native"))
+        self.channel = channel
+        self.claimant = channel.claimant
+        self.budget = channel.budget
+        self.started = 0
+        self._clock = channel.clock
+        self._writer = writer
+        self._wants_flush = False
         self.machine = machine
         self.kept = set(machine.kept)
         self._spool_folder = spool_folder
-        self._on_unit = on_change
+        self._on_change = on_change
         self.attempts: dict[int, Attempt] = {}
         self.has_files = asyncio.Event()
         self.uploaded: set[bytes] = set()
@@ -133,19 +139,21 @@ class NativeAssignment(DirectedAssignment):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the miner has all cancellations, acknowledgements and approvals, or cannot get them."""
-        is_open = self.attempts or self._to_acknowledge or not self._receipts.is_complete
-        return self.state != "ready" or not is_open
+        """Whether the miner has all cancellations, acknowledgements and approvals."""
+        return not self.attempts and not self.channel.to_acknowledge and self.channel.receipts.is_complete
 
     @property
     def is_working(self) -> bool:
         """Whether the miner says that it runs or installs a call of this job."""
-        return self.state == "ready" and self._running > 0 and bool(self.pending)
+        return self.channel.is_ready and self._running > 0 and bool(self.pending)
 
     @property
     def is_answering(self) -> bool:
         """Whether the miner has answered the latest polls."""
-        return self.state == "ready" and self._clock() - self._answered_at < 3 * HEARTBEAT_MILLISECONDS / 1000
+        return (
+            self.channel.is_ready
+            and self._clock() - self.channel.answered_at < 3 * HEARTBEAT_MILLISECONDS / 1000
+        )
 
     @property
     def is_busy(self) -> bool:
@@ -165,7 +173,7 @@ class NativeAssignment(DirectedAssignment):
     def room(self) -> tuple[int, int]:
         """Return the cores and the memory that further calls may take."""
         downloads = sum(bool(each.missing) for each in self.attempts.values())
-        if self.state != "ready" or len(self.attempts) >= UNITS_MAX or downloads > self.machine.cores:
+        if not self.channel.is_ready or len(self.attempts) >= UNITS_MAX or downloads > self.machine.cores:
             return 0, 0
         calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
         # The miner does not say which results it holds, so the smallest calls count as finished.
@@ -175,8 +183,8 @@ class NativeAssignment(DirectedAssignment):
 
     def objection(self, unit: NativeUnit) -> str:
         """Return why the miner cannot run a unit; empty if it may."""
-        if self.ended.is_set():
-            return f"has left the job: {self.reason}"
+        if self.channel.is_over:
+            return f"has left the job: {self.channel.reason}"
         return lacks(self.machine, unit.call, unit.work)
 
     def has_room(self, call: Call) -> bool:
@@ -187,8 +195,8 @@ class NativeAssignment(DirectedAssignment):
     def view(self) -> AssignmentView:
         """Return a snapshot."""
         return replace(
-            super().view(),
-            workers=self._workers and self.machine.cores,
+            self.channel.view(),
+            workers=self.channel.workers and self.machine.cores,
             window=UNITS_MAX,
             ordered=sum(not each.is_cancelled for each in self.attempts.values()),
             running=self._running,
@@ -209,7 +217,7 @@ class NativeAssignment(DirectedAssignment):
         self.kept.discard(unit.work.unit_id)
         self.attempts[attempt.number] = attempt
         unit.attempts.append(attempt)
-        self.has_orders.set()
+        self.channel.has_orders.set()
 
     def cancel(self, attempt: Attempt) -> None:
         """Withdraw an attempt. It is free unless the miner has released its result."""
@@ -225,36 +233,31 @@ class NativeAssignment(DirectedAssignment):
         else:
             self._needed = 0
             self._fresh_polls.clear()
-            self.has_news.set()
+            self.channel.has_news.set()
 
     def acknowledge(self, attempt: Attempt) -> None:
         """Let the miner forget a result."""
         if attempt.number in self._unsaved:
             del self._unsaved[attempt.number]
-            self._to_acknowledge.add(attempt.number)
-            self.has_news.set()
+            self.channel.to_acknowledge.add(attempt.number)
+            self.channel.has_news.set()
 
     def give_up(self, attempt: Attempt, problem: str) -> None:
         """Withdraw an attempt, and keep its unit away from this miner."""
         if not attempt.is_cancelled:
             self.cancel(attempt)
             attempt.unit.problems[self.claimant.miner] = problem
-            self._on_unit(attempt.unit)
+            self._on_change(attempt.unit)
 
-    def flush(self, error: Exception) -> None:
+    def flush(self) -> None:
         """Ask for a batch. The job has ended its units."""
         self._wants_flush = True
-        self.has_news.set()
-
-    def set_cap(self, cap: int) -> None:
-        """Adopt the cap on chain, for which orders may wait."""
-        super().set_cap(cap)
-        self.has_orders.set()
+        self.channel.has_news.set()
 
     def watch(self, seconds: float, *, is_online: bool) -> None:
         """Let time pass for the calls. `is_online` says whether any miner is connected."""
-        self.has_orders.set()
-        if self.state != "ready":
+        self.channel.has_orders.set()
+        if not self.channel.is_ready:
             for attempt in self.attempts.values():
                 attempt.away_seconds += seconds * is_online
             return
@@ -275,17 +278,16 @@ class NativeAssignment(DirectedAssignment):
 
     # ------------------------------------------------------------ connection state
 
-    def on_refused(self, name: str, message: str) -> None:
-        """Close the assignment if the miner runs no native code for this account, else as usual."""
-        if name in (NOT_MEMBER, "no-native"):
-            self.close(message)
-        else:
-            super().on_refused(name, message)
+    def on_invalid_claim(self, reason: str) -> None:
+        """Ban the miner."""
+        self.channel.ban(reason)
 
-    def _on_back(self, known: Container[int]) -> None:
+    def on_welcome(self, welcome: Welcome) -> None:
+        """Order the calls again that the miner has lost."""
+        known = set(welcome.known)
         self.uploaded = set()
         self.folder = None
-        self._to_acknowledge = {number for number in self._to_acknowledge if number in known}
+        self.channel.to_acknowledge &= known
         for number, attempt in list(self.attempts.items()):
             attempt.away_seconds = 0.0
             if number in known:
@@ -297,10 +299,14 @@ class NativeAssignment(DirectedAssignment):
             else:
                 # The number stays, so that the call runs once even if the first order arrives late.
                 self._order_again(attempt, "restarts during the call" if attempt.is_accepted else "")
+        self.channel.set_ready()
+        self._on_change(None)
 
-    def _on_down(self, reason: str) -> None:
+    def on_down(self, reason: str) -> None:
+        """Forget the miner's last report. Its calls stay, because it may still run them."""
         self._running = self._queued = self._held = self._needed = 0
         self._note = ""
+        self._on_change(None)
 
     def _order_again(self, attempt: Attempt, problem: str) -> None:
         attempt.is_sent = attempt.is_accepted = attempt.is_released = False
@@ -308,7 +314,7 @@ class NativeAssignment(DirectedAssignment):
         attempt.repeats += bool(problem)
         if attempt.repeats > REPEATS_MAX:
             self.give_up(attempt, f"{problem} again and again")
-        self.has_orders.set()
+        self.channel.has_orders.set()
 
     # ------------------------------------------------------------ orders
 
@@ -328,7 +334,7 @@ class NativeAssignment(DirectedAssignment):
         attempt.is_accepted = True
         self.lacks_room = False
         if attempt.is_cancelled:
-            self.has_news.set()
+            self.channel.has_news.set()
 
     def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:
         """Apply the miner's refusal of an order or an upload."""
@@ -345,15 +351,15 @@ class NativeAssignment(DirectedAssignment):
         else:
             self.give_up(attempt, _failure(reason, message))
         if reason == "closing":
-            self.close(f"{reason}: {message}")
+            self.channel.close(f"{reason}: {message}")
 
     def next_voucher(self) -> Allow | None:
         """Return a voucher for a held result, but none that a cancelled call could use."""
-        if self.is_cancelling or self.ended.is_set():
+        if self.is_cancelling or self.channel.is_over:
             return None
         if self._needed <= self._payable():
             self.budget.allow(self._needed)
-        return self._unsent_voucher()
+        return self.channel.next_voucher()
 
     def _payable(self) -> int:
         fuel = sum(each.unit.work.fuel_limit for each in self.pending if each.is_sent)
@@ -367,18 +373,13 @@ class NativeAssignment(DirectedAssignment):
 
     def next_poll(self) -> Collect:
         """Return a poll with all pending confirmations, cancellations and approvals."""
-        approvals = [] if self.budget.is_banned else self._receipts.approvals()
-        taken = sorted(self._to_acknowledge)[:UNIT_NUMBERS_MAX]
-        poll = Collect(
-            self.terms.job,
-            self.claimant.k,
-            APPROVAL_WAIT_MILLISECONDS if approvals or taken else HEARTBEAT_MILLISECONDS,
-            taken=taken,
+        poll = self.channel.poll(
+            Collect,
+            APPROVAL_WAIT_MILLISECONDS if self.channel.to_acknowledge else HEARTBEAT_MILLISECONDS,
             cancel=[
                 number for number, each in self.attempts.items() if each.is_cancelled and each.is_accepted
             ],
             allow=self.next_voucher(),
-            approvals=approvals,
             flush=self._wants_flush and not self.attempts,
         )
         self._fresh_polls.append(poll)
@@ -386,21 +387,21 @@ class NativeAssignment(DirectedAssignment):
 
     def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
         """Apply the answer to a poll, and return the results whose output must be downloaded."""
-        if self.ended.is_set():
+        if self.channel.is_over:
             return []
         self._running = answer.running
         self._queued = answer.queued
         self._held = answer.held
         self._note = plain_text(answer.note)
         downloads = [result for result in answer.results if self._on_result(result)]
-        self._on_answer(poll, answer)
+        self.channel.on_answer(poll, answer)
         for failure in answer.failures:
             self._on_failure(failure.number, failure.reason, failure.message)
         if any(each is poll for each in self._fresh_polls) and not self.is_cancelling:
             self._needed = int(answer.needed)
             if self.budget.allowed < self._needed <= self._payable():
-                self.has_news.set()
-        self._on_change()
+                self.channel.has_news.set()
+        self._on_change(None)
         return downloads
 
     def _find(self, number: int) -> Attempt | None:
@@ -419,17 +420,17 @@ class NativeAssignment(DirectedAssignment):
             elif reason != "closing":
                 reason, message = "machine", message or reason
             self.on_not_taken(attempt, reason, message)
-        self._to_acknowledge.add(number)
-        self.has_news.set()
+        self.channel.to_acknowledge.add(number)
+        self.channel.has_news.set()
 
     def _on_result(self, result: Result) -> bool:
         attempt = self._find(result.number)
         if result.number in self._unsaved or result.number in self._fetching:
             return False
         if attempt is None:
-            self._on_repeated(result)
+            self.channel.on_repeated(result)
             return False
-        self._check_length(result.output_bytes)
+        self.channel.check_length(result.number, result.output_bytes)
         attempt.is_released = attempt.is_accepted = True
         if result.output is None:
             self._fetching.add(result.number)
@@ -443,7 +444,7 @@ class NativeAssignment(DirectedAssignment):
 
     def on_output(self, result: Result, output: bytes) -> None:
         """Check a result against its order, count its price, and note the chunks of its files."""
-        if (attempt := self.attempts.get(result.number)) is None or self.ended.is_set():
+        if (attempt := self.attempts.get(result.number)) is None or self.channel.is_over:
             return
         unit = attempt.unit
         work = attempt.unit.work
@@ -451,19 +452,20 @@ class NativeAssignment(DirectedAssignment):
             result,
             output,
             self.claimant,
-            self.terms.rules,
+            self.channel.terms.rules,
             unit=work.unit_id,
             fuel_limit=work.fuel_limit,
             input_bytes=work.input_bytes,
             seal=None,
             price=self.budget.price,
-            find_proof=partial(self._receipts.find_proof, result.index),
+            find_proof=partial(self.channel.receipts.find_proof, result.index),
         )
         try:
             folder = split_output(output)[1] if signed.receipt.status is Status.OK else None
         except MalformedResult as error:
             raise InvalidClaim(f"the output of unit {result.number} is invalid: {error}") from None
-        self._count(signed)
+        self.channel.receive(signed.receipt)
+        self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         files = None
         if folder is not None and self._spool_folder is not None:
@@ -500,7 +502,7 @@ class NativeAssignment(DirectedAssignment):
             self.has_files.set()
         else:
             self.attempts.pop(attempt.number, None)
-        self._on_unit(attempt.unit)
+        self._on_change(attempt.unit)
 
 
 def _failure(reason: str, message: str) -> str:

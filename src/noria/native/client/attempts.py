@@ -102,7 +102,7 @@ class Attempt:
         """Whether the call has waited long enough for a busy or unreachable miner."""
         if self.is_cancelled:
             return False
-        if self.assignment.state == "ready":
+        if self.assignment.channel.is_ready:
             limit = MOVE_SECONDS * 2 ** min(self.unit.moves, DOUBLINGS_MAX)
             return not (self.is_released or self.is_kept) and self.queued_seconds > limit
         return self.away_seconds > (self.grace_seconds if self.is_sent or self.is_kept else MOVE_SECONDS)

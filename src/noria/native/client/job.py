@@ -14,26 +14,26 @@ from typing import Final
 
 import msgspec
 
-from noria.bindings.access import ChainAccessError
 from noria.market.messages import NativeOffer
-from noria.market.requester.assignment.connection import Connection, WorkTransport
-from noria.market.requester.budget import WARN_DENOMINATOR, WARN_NUMERATOR, AssignmentBudget
-from noria.market.requester.directed.job import DirectedJob, Exchange
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.errors import (
     BudgetSpent,
     JobClosed,
     JobError,
-    JobNotOpened,
     JobStalled,
     NoAgreement,
 )
 from noria.market.requester.job import PAUSED
-from noria.market.requester.job_config import JobConfig, JobTerms
+from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.notices import NO_NOTICES, Notices
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain, rough_duration
 from noria.market.requester.units import UnitCounts, WorkUnit
-from noria.market.requester.verification.claim_checks import Claimant
 from noria.native.calls import split_input
 from noria.native.client.assignment import NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
@@ -59,6 +59,8 @@ QUEUE_SECONDS: Final = 7 * 86_400.0
 """How long calls wait for their turn at miners that answer, unless the user has set `patience`."""
 WARN_SECONDS: Final = 30.0
 LACKS_MONEY: Final = "calls wait, because each reserves its whole time limit: lower that, or raise the budget"
+_NO_MACHINE: Final = NativeOffer(0, 0, 0, [], False, [])
+"""Stands for the machine of a miner that a node reports, but that the job did not name. It gets no calls."""
 
 
 class NativeDisagreement(NoAgreement):
@@ -69,7 +71,7 @@ class NativeDisagreement(NoAgreement):
         self.results = results
 
 
-class NativeJob(DirectedJob[NativeAssignment]):
+class NativeJob:
     """Runs native units on the `machines` that `config.plan` names, with the interface of `JobRunner`.
 
     Returned files arrive in `spool_folder`; without it, none are downloaded.
@@ -84,30 +86,31 @@ class NativeJob(DirectedJob[NativeAssignment]):
         *,
         journal: JobJournal | None = None,
         spool_folder: Path | None = None,
-        warn_machine: Callable[[str], None] = lambda _: None,
-        warn_waiting: Callable[[str], None] = lambda _: None,
-        warn_budget: Callable[[str], None] = lambda _: None,
+        notices: Notices = NO_NOTICES,
         queue_seconds: float = QUEUE_SECONDS,
         is_paused: Callable[[], bool] = bool,
     ) -> None:
-        super().__init__(chain, transport, config, journal=journal, warn=warn_machine)
+        config.plan.require_named_miners()
+        self._clock = asyncio.get_running_loop().time
+        self.lifecycle: JobLifecycle[NativeAssignment] = JobLifecycle(
+            self, chain, transport, config, journal=journal, notices=notices, clock=self._clock
+        )
+        self._assignments = self.lifecycle.roster.current
+        self._budget = self.lifecycle.budget
+        self._config = config
         self._machines = machines
         self._spool_folder = spool_folder
         self._is_paused = is_paused
-        self._warn_machine = warn_machine
-        self._warn_waiting = warn_waiting
+        self._notices = notices
         self._warned = set[object]()
-        self._warn_budget = warn_budget
         self._queue_seconds = queue_seconds
         self._queued_seconds = 0.0
         self._loop = asyncio.get_running_loop()
-        self._close_seconds += chain.confirmation_wait_seconds
         self._units: dict[WorkUnit, NativeUnit] = {}
         self._waiting: dict[NativeUnit, None] = {}
         """The units that no miner has got yet, the oldest first."""
         self._urgent: dict[NativeUnit, None] = {}
         """The units that go before them: those that have lost a miner, and those that a miner has kept."""
-        self._connections: list[Connection] = []
         self._counts = UnitCounts()
         self._lacks_money = False
         self._kept = {unit for machine in machines.values() for unit in machine.kept}
@@ -116,66 +119,59 @@ class NativeJob(DirectedJob[NativeAssignment]):
         self._offline_seconds = 0.0
         self._progress: object = None
         self._seen_head = 0
-        self._over = asyncio.Event()
+        self._changed = asyncio.Event()
 
     @property
     def state(self) -> str:
         """See `JobView`."""
-        return self._state
+        return self.lifecycle.state
 
     @property
     def row(self) -> int | None:
         """The job's row in the journal."""
-        return self._writer.row
+        return self.lifecycle.writer.row
 
-    # ------------------------------------------------------------ life cycle
+    @property
+    def is_closed_on_chain(self) -> bool:
+        """Whether the chain has confirmed the closing."""
+        return self.lifecycle.is_closed_on_chain
 
     async def run(self) -> None:
-        """Open the job, and place its units until it ends."""
-        try:
-            await self.open()
-            while not self._ended.is_set():
-                self._changed.clear()
-                self._fill()
-                await self._changed.wait()
-        except (JobError, ChainAccessError, JournalError) as error:
-            self._problem = str(error)
-            self._fail_all(error if isinstance(error, JobError) else JobError(str(error)))
-            self._end(str(error))
-        finally:
-            try:
-                self._end("the job was closed")
-                await super().close()
-            finally:
-                self._over.set()
-
-    async def close(self, *, hurry: bool = False) -> None:
-        """Cancel the remaining units and close the job. Start `run` first."""
-        self._end("the job was closed")
-        await self._over.wait()
-
-    def _end(self, reason: str) -> None:
-        super()._end(reason)
-        self._fail_all(JobClosed(self._end_reason))
+        """Open the job, place its units until it ends, and close it."""
+        await self.lifecycle.run(self._keep_filling())
 
     async def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""
-        if self._opened is None:
-            raise JobNotOpened("the job is not open yet: submit the first call, then try again")
-        await self._chain.top_up(self.number, amount)
-        self._total += amount
-        self._warned.discard(self._warn_budget)
+        await self.lifecycle.top_up(amount)
+
+    async def close(self, *, hurry: bool = False) -> None:
+        """Cancel the remaining units and close the job. It never hurries, because one result can be dear."""
+        self.lifecycle.end()
+        await self.lifecycle.wait_closed()
+
+    # ------------------------------------------------------------ the workload
+
+    def on_assigned(self, channel: MinerChannel) -> NativeAssignment:
+        """Return the assignment of a new miner."""
+        machine = self._machines.get(channel.claimant.miner, _NO_MACHINE)
+        return NativeAssignment(channel, self.lifecycle.writer, machine, self._spool_folder, self._on_change)
+
+    async def serve(self, assignment: NativeAssignment, session: MinerSession) -> None:
+        """Carry an assignment's messages."""
+        await session.run(NativeSession(assignment, session.connection, self._fail).exchange)
+
+    def tick(self) -> float:
+        """Check the time limits."""
+        self._watch()
+        return TICK_SECONDS
+
+    def on_funded(self) -> None:
+        """Place the units that wait for money."""
         self._changed.set()
 
-    def _hire(
-        self, claimant: Claimant, terms: JobTerms, budget: AssignmentBudget, connection: Connection
-    ) -> tuple[NativeAssignment, Exchange]:
-        machine = self._machines[claimant.miner]
-        assignment = NativeAssignment(
-            claimant, terms, budget, self._writer, machine, self._spool_folder, self._on_change
-        )
-        self._connections.append(connection)
-        return assignment, NativeSession(assignment, connection, self._fail).exchange
+    def on_ended(self, error: JobError) -> None:
+        """Fail all units."""
+        self._fail_all(error)
 
     # ------------------------------------------------------------ units
 
@@ -184,8 +180,8 @@ class NativeJob(DirectedJob[NativeAssignment]):
         unit = self._units[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
         self._counts.units += 1
         (self._urgent if work.unit_id in self._kept else self._waiting)[unit] = None
-        if self._ended.is_set():
-            self._fail(unit, JobClosed(self._end_reason))
+        if self.lifecycle.ended.is_set():
+            self._fail(unit, JobClosed(self.lifecycle.end_reason))
         self._changed.set()
 
     def stop(self, work: WorkUnit) -> None:
@@ -250,12 +246,12 @@ class NativeJob(DirectedJob[NativeAssignment]):
                 cost=Wei(sum(each.cost for each in results)),
                 release=partial(self._release, attempts),
             )
-            self._writer.keep(result)
+            self.lifecycle.writer.keep(result)
             self._counts.done += 1
             unit.work.on_result(result)
             return
         for attempt, result in zip(attempts, results, strict=True):
-            self._writer.keep(replace(result, is_counted=False))
+            self.lifecycle.writer.keep(replace(result, is_counted=False))
             attempt.assignment.acknowledge(attempt)
         self._counts.failed += 1
         miners = " and ".join(checksum_address(each.assignment.claimant.miner) for each in attempts)
@@ -277,11 +273,17 @@ class NativeJob(DirectedJob[NativeAssignment]):
 
     # ------------------------------------------------------------ placing
 
+    async def _keep_filling(self) -> None:
+        while True:
+            self._changed.clear()
+            self._fill()
+            await self._changed.wait()
+
     def _fill(self) -> None:
         if not self._assignments:
             return
-        for assignment in (*self._assignments.values(), *self._superseded.values()):
-            if assignment.ended.is_set():
+        for assignment in self.lifecycle.roster.everyone:
+            if assignment.channel.is_over:
                 for attempt in [each for each in assignment.attempts.values() if not each.is_cancelled]:
                     assignment.cancel(attempt)
                     self._on_change(attempt.unit)
@@ -289,23 +291,24 @@ class NativeJob(DirectedJob[NativeAssignment]):
             self._move()
             self._lacks_money = False
             promised = set[NativeAssignment]()
-            ready = [each for each in self._assignments.values() if each.state == "ready"]
+            ready = [each for each in self._assignments if each.channel.is_ready]
             for unit in [*self._urgent, *islice(self._waiting, LOOKAHEAD_UNITS)]:
                 self._place(unit, promised)
                 if unit in self._waiting and promised.issuperset(ready):
                     break
-        for assignment in self._assignments.values():
+        for assignment in self._assignments:
             self._fund(assignment)
 
     def _candidates(self, unit: NativeUnit) -> tuple[list[NativeAssignment], dict[Address, str]]:
         """Return the miners that could run one more replica of a unit, and why the others cannot."""
         problems = {}
-        for miner, each in self._assignments.items():
+        for each in self._assignments:
+            miner = each.claimant.miner
             if miner not in unit.problems and (problem := each.objection(unit)):
                 problems[miner] = problem
         problems |= unit.problems
         taken = problems.keys() | {each.assignment.claimant.miner for each in unit.attempts}
-        return [each for miner, each in self._assignments.items() if miner not in taken], problems
+        return [each for each in self._assignments if each.claimant.miner not in taken], problems
 
     def _place(self, unit: NativeUnit, promised: set[NativeAssignment]) -> None:
         """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
@@ -335,18 +338,18 @@ class NativeJob(DirectedJob[NativeAssignment]):
         self, unit: NativeUnit, count: int, fitting: list[NativeAssignment], promised: set[NativeAssignment]
     ) -> None:
         if len(self._payable(unit, fitting, count)) < count:
-            if not any(each.pending for each in self._assignments.values()):
+            if not any(each.pending for each in self._assignments):
                 price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
                 message = (
-                    f"{exact_amount(self.spent)} of {exact_amount(self._total)} is spent, and no miner's "
-                    f"share of the rest covers the {exact_amount(price)} that the call reserves: raise the "
-                    "budget, or lower the time limit"
+                    f"{exact_amount(self._budget.spent)} of {exact_amount(self._budget.total)} is spent, "
+                    f"and no miner's share of the rest covers the {exact_amount(price)} that the call "
+                    "reserves: raise the budget, or lower the time limit"
                 )
                 self._fail(unit, BudgetSpent(message))
                 return
             self._lacks_money = True
         # Otherwise, smaller calls would take each core that becomes free.
-        ready = [each for each in fitting if each.state == "ready" and each not in promised]
+        ready = [each for each in fitting if each.channel.is_ready and each not in promised]
         promised.update(sorted(ready, key=NativeAssignment.room, reverse=True)[:count])
 
     def _by_preference(self, unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:
@@ -375,14 +378,14 @@ class NativeJob(DirectedJob[NativeAssignment]):
 
     def _move(self) -> None:
         """Move the calls that wait at a busy or unreachable miner, if another has room for them."""
-        for assignment in self._assignments.values():
+        for assignment in self._assignments:
             for attempt in [each for each in assignment.attempts.values() if each.should_move]:
                 unit = attempt.unit
                 idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
                 # A miner's other jobs show only when a call waits there, so the call tries all in turn.
                 idle = sorted(self._by_preference(unit, idle), key=lambda each: each.left_at)
                 for target in self._payable(unit, idle, 1):
-                    unit.moves += assignment.state == "ready"
+                    unit.moves += assignment.channel.is_ready
                     assignment.left_at = self._clock()
                     attempt.assignment.cancel(attempt)
                     target.start(unit)
@@ -392,39 +395,33 @@ class NativeJob(DirectedJob[NativeAssignment]):
     @property
     def _spare(self) -> int:
         """The free wei that no queued order needs."""
-        return max(0, self._free + sum(min(0, each.slack) for each in self._assignments.values()))
+        return max(0, self._budget.available + sum(min(0, each.slack) for each in self._assignments))
 
     def _fund(self, assignment: NativeAssignment) -> None:
         """Raise a cap that is too low, or soon will be. Most of the free money stays free for others."""
         budget = assignment.budget
         slack = assignment.slack
         reserved = assignment.reserved
-        if budget.raising or 4 * slack >= reserved or not reserved or self._clock() < self._raise_at:
+        if budget.raising or 4 * slack >= reserved or not reserved or not self.lifecycle.may_raise:
             return
         ahead = min(max(reserved, budget.received), self._spare // (2 * len(self._assignments) - 1))
-        if slack < 0 or 4 * ahead >= reserved:
-            budget.raising = min(self._free, max(0, -slack) + ahead)
-            if budget.raising:
-                self._tasks.spawn(self._raise_cap(assignment))
+        amount = min(self._budget.available, max(0, -slack) + ahead)
+        if amount and (slack < 0 or 4 * ahead >= reserved):
+            self.lifecycle.raise_cap(assignment.channel, amount)
 
     # ------------------------------------------------------------ time
 
-    def _on_tick(self) -> None:
+    def _watch(self) -> None:
         seconds = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at)
         self._ticked_at = self._clock()
-        assignments = self._assignments.values()
+        assignments = self._assignments
         is_online = any(each.is_answering for each in assignments)
         for assignment in assignments:
             assignment.watch(seconds, is_online=is_online)
         self._changed.set()
         if (problem := self._disk_problem) and problem != PAUSED:
-            self._warn_once(self._warn_machine, problem)
-        if self.spent * WARN_DENOMINATOR >= self._total * WARN_NUMERATOR:
-            spent = exact_amount(self.spent)
-            budget = exact_amount(self._total)
-            advice = "call executor.top_up(…) if more work remains"
-            self._warn_once(self._warn_budget, f"spent {spent} of the budget of {budget}: {advice}")
-        progress = self._counts.done, self._counts.failed, sum(each.pieces for each in self._connections)
+            self._warn_once(self._notices.machine, problem)
+        progress = self._counts.done, self._counts.failed, self.lifecycle.roster.pieces
         if (
             progress != self._progress
             or problem
@@ -439,16 +436,17 @@ class NativeJob(DirectedJob[NativeAssignment]):
         if any(each.is_in_queue for each in assignments):
             self._queued_seconds += seconds
             self._stalled_seconds = self._offline_seconds = 0.0
-        elif is_online or self._head != self._seen_head:
+        elif is_online or self.lifecycle.head != self._seen_head:
             self._stalled_seconds += self._offline_seconds * (self._offline_seconds <= BLOCK_SECONDS_MAX)
-            self._offline_seconds, self._seen_head = 0.0, self._head
+            self._offline_seconds = 0.0
+            self._seen_head = self.lifecycle.head
         away = [
             each
             for unit in self._units.values()
             for each in unit.attempts
-            if each.assignment.state != "ready"
+            if not each.assignment.channel.is_ready
         ]
-        limit = self._config.patience + self._chain.confirmation_wait_seconds
+        limit = self._config.patience + self.lifecycle.chain.confirmation_wait_seconds
         limit += max((each.grace_seconds for each in away), default=0.0)
         if (
             self._stalled_seconds > limit
@@ -459,7 +457,7 @@ class NativeJob(DirectedJob[NativeAssignment]):
             advice = f"no call has run for {waited}: raise `patience` to wait longer"
             self._fail_all(JobStalled(f"{advice}. {explain(self.view())}"))
         elif self._stalled_seconds + self._queued_seconds > WARN_SECONDS:
-            self._warn_once(self._warn_waiting, str(explain(self.view())))
+            self._warn_once(self._notices.waiting, str(explain(self.view())))
 
     def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
         if warn not in self._warned:
@@ -468,16 +466,17 @@ class NativeJob(DirectedJob[NativeAssignment]):
 
     @property
     def _disk_problem(self) -> str:
-        problems = (each.disk_problem for each in self._assignments.values() if each.is_downloading)
+        problems = (each.disk_problem for each in self._assignments if each.is_downloading)
         return PAUSED if self._is_paused() else next(filter(None, problems), "")
 
     def view(self) -> JobView:
         """Return a snapshot of the job."""
-        view = super().view()
+        view = self.lifecycle.view()
         counts = self._counts
         return msgspec.structs.replace(
             view,
             is_native=True,
+            fuel=sum(each.fuel for each in view.places),
             units=counts.units,
             done=counts.done,
             failed=counts.failed,

@@ -44,18 +44,18 @@ class NativeSession:
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
         assignment = self._assignment
-        poller = ResultPoller(assignment, self._connection, assignment.has_news)
+        poller = ResultPoller(assignment, self._connection)
         try:
-            await race(poller.run(), self._order_all(), self._download_all(), assignment.ended.wait())
+            await race(poller.run(), self._order_all(), self._download_all(), assignment.channel.ended.wait())
         finally:
             await poller.stop()
 
     async def _order_all(self) -> None:
         assignment = self._assignment
         while True:
-            assignment.has_orders.clear()
+            assignment.channel.has_orders.clear()
             if (attempt := assignment.next_order()) is None:
-                await assignment.has_orders.wait()
+                await assignment.channel.has_orders.wait()
                 continue
             try:
                 await self._upload(attempt)

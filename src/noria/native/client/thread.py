@@ -19,6 +19,7 @@ from noria.market.messages import NATIVE_DETAILS
 from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.status import JobView
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
@@ -107,9 +108,11 @@ class NativeJobThread(JobThread):
             {miner: offer.machine for miner, offer in offers.items()},
             journal=journal,
             spool_folder=self._spool_folder,
-            warn_machine=partial(self._warn, kind=MachineTrouble),
-            warn_waiting=self._warn_waiting,
-            warn_budget=partial(self._warn, kind=BudgetRunsOut),
+            notices=Notices(
+                machine=partial(self._warn, kind=MachineTrouble),
+                waiting=self._warn_waiting,
+                budget=partial(self._warn, kind=BudgetRunsOut),
+            ),
             queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,
         )

@@ -91,7 +91,7 @@ async def run_job(world):
     assert (await unit.future).output == unit.expected.output
     await runner.close()
     await running
-    assert (runner.is_closed_on_chain, runner.problem, world.warnings) == (True, "", [])
+    assert (runner.is_closed_on_chain, runner.lifecycle.problem, world.warnings) == (True, "", [])
     assert (await read_job(world.honest, 1)).state is JobState.CLOSING
     assert runner.view().seconds > 3 * SEND_SECONDS
     # The opening, the draw, two caps and the closing.

@@ -6,6 +6,13 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from msgspec.structs import replace
+from noria.market.requester.assignment.channel.state import (
+    FUEL_PER_SECOND_MAX,
+    PROGRAM_REUPLOADS,
+    REORDER_SECONDS,
+    WORK_SECONDS,
+    AssignmentState,
+)
 
 from noria.bindings.typed_data import signer_of, voucher_digest
 from noria.market.messages import (
@@ -22,14 +29,8 @@ from noria.market.messages import (
     ResultCommitment,
     Welcome,
 )
+from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.pace import ORDER_UNITS
-from noria.market.requester.assignment.state import (
-    FUEL_PER_SECOND_MAX,
-    PROGRAM_REUPLOADS,
-    REORDER_SECONDS,
-    WORK_SECONDS,
-    AssignmentState,
-)
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.job_config import JobTerms
@@ -67,18 +68,17 @@ class Driver:
             peer="peer",
             module=module,
         )
-        self.assignment = AssignmentState(
+        self.channel = MinerChannel(
             Claimant(ROOT, JOB, 0, MINER.address),
             terms,
             AssignmentBudget(price=1, cap=CAP),
-            self.events,
-            key=KEY,
             on_ban=self.bans.append,
             clock=lambda: self.now,
         )
-        self.assignment.on_welcome(WELCOME)
-        self.signals = signals = Mock()
-        self.assignment.attach(wake_sender=signals.sender, wake_poller=signals.poller, on_end=signals.end)
+        self.assignment = AssignmentState(self.channel, self.events, key=KEY)
+        self.channel.on_welcome(WELCOME)
+        self.channel.has_orders.clear()
+        self.channel.has_news.clear()
 
     def add(self, data: bytes = b"input", *, shared: bool = False, commits: bool = False) -> Replica:
         unit = WorkUnit(
@@ -130,7 +130,7 @@ def driver() -> Driver:
 def test_an_order_has_the_queued_replicas_and_a_signed_voucher(driver: Driver) -> None:
     driver.add()
     driver.add(commits=True)
-    driver.signals.sender.assert_called()
+    assert driver.channel.has_orders.is_set()
     order = driver.send()
     assert [(unit.number, unit.sealed) for unit in order.units] == [(1, False), (2, True)]
     assert order.allow is not None
@@ -178,7 +178,7 @@ def test_a_cancellation_during_an_order_always_ends(driver: Driver, end: str) ->
     assert order is not None
     assignment.cancel(replica)
     if end == "lost":
-        assignment.on_welcome(WELCOME)
+        assignment.channel.on_welcome(WELCOME)
     else:
         assignment.on_ordered(order, Ordered([Refused(1, "full")] if end == "refused" else []))
     driver.poll(
@@ -222,7 +222,7 @@ def test_the_program_is_uploaded_a_limited_number_of_times() -> None:
         assert driver.assignment.missing_module() == b"module"
         driver.assignment.on_uploaded(PROGRAM)
         driver.send(Refused(1, "program"))
-    assert driver.assignment.state == "closed"
+    assert driver.channel.state == "closed"
     driver.events.assignment_lost.assert_called_once_with(KEY)
 
 
@@ -261,7 +261,7 @@ def test_unsolicited_messages_are_invalid(driver: Driver) -> None:
     with pytest.raises(InvalidClaim, match="never ordered"):
         driver.poll(failures=[Failure(3, "machine")])
     with pytest.raises(InvalidClaim, match="another miner"):
-        driver.assignment.on_welcome(replace(WELCOME, miner=SESSION.address))
+        driver.channel.on_welcome(replace(WELCOME, miner=SESSION.address))
 
 
 def test_a_batch_is_approved_only_after_verification(driver: Driver) -> None:
@@ -286,8 +286,9 @@ def test_a_voucher_waits_for_a_dispute_and_stops_at_the_cap(driver: Driver) -> N
     driver.poll(needed=str(FUEL_LIMIT))
     assert driver.assignment.next_poll().allow is None
     driver.events.is_in_dispute.return_value = False
+    assert not driver.channel.has_news.is_set()
     driver.assignment.refresh_voucher()
-    driver.signals.poller.assert_called_once()
+    assert driver.channel.has_news.is_set()
     voucher = driver.assignment.next_poll().allow
     assert voucher is not None
     assert int(voucher.total) == CAP
@@ -305,7 +306,7 @@ def test_a_voucher_waits_for_a_dispute_and_stops_at_the_cap(driver: Driver) -> N
 def test_a_voucher_covers_only_the_fuel_that_can_have_been_burned(
     driver: Driver, limit: int, seconds: int, most: int
 ) -> None:
-    driver.assignment.set_cap(100 * FUEL_MAX)
+    driver.channel.set_cap(100 * FUEL_MAX)
     driver.add().state.fuel_limit = limit
     driver.send()
     driver.now += seconds
@@ -315,7 +316,7 @@ def test_a_voucher_covers_only_the_fuel_that_can_have_been_burned(
 
 
 def test_a_miner_that_is_faster_than_expected_gets_its_voucher_later(driver: Driver) -> None:
-    driver.assignment.set_cap(100 * FUEL_MAX)
+    driver.channel.set_cap(100 * FUEL_MAX)
     driver.add().state.fuel_limit = FUEL_MAX
     driver.send()
     needed = 10 * FUEL_PER_SECOND_MAX
@@ -333,9 +334,9 @@ def test_reconnecting_repeats_lost_orders_reveals_and_the_voucher(driver: Driver
     kept.reveal_requested = True
     driver.assignment.reveal(kept)
     assert (driver.poll().open, driver.poll().open) == ([1], [])
-    driver.assignment.on_disconnected("timeout")
+    driver.channel.on_disconnected("timeout")
     driver.events.assignment_lost.assert_called_once_with(KEY)
-    driver.assignment.on_welcome(replace(WELCOME, known=[1]))
+    driver.channel.on_welcome(replace(WELCOME, known=[1]))
     driver.events.assignment_back.assert_called_with([kept, lost])
     assert driver.assignment.next_replicas() == [lost]
     poll = driver.poll()
@@ -346,31 +347,49 @@ def test_a_reveal_that_overtakes_a_repeated_order_is_requested_again(driver: Dri
     replica = driver.add(commits=True)
     driver.send()
     replica.reveal_requested = True
-    driver.assignment.on_disconnected("killed")
-    driver.assignment.on_welcome(WELCOME)
+    driver.channel.on_disconnected("killed")
+    driver.channel.on_welcome(WELCOME)
     driver.poll()
-    driver.signals.reset_mock()
+    driver.channel.has_news.clear()
     driver.send()
-    driver.signals.poller.assert_called()
+    assert driver.channel.has_news.is_set()
     assert (driver.poll().open, driver.poll().open) == ([1], [])
 
 
 @pytest.mark.parametrize(("name", "state"), [("no-session", "greeting"), ("wrong-terms", "closed")])
 def test_only_a_final_refusal_closes_the_assignment(driver: Driver, name: str, state: str) -> None:
-    driver.assignment.on_refused(name, "reason")
-    assert driver.assignment.state == state
+    driver.channel.on_refused(name, "reason")
+    assert driver.channel.state == state
 
 
 def test_late_answers_do_not_lift_a_ban(driver: Driver) -> None:
     driver.add()
     driver.assignment.on_invalid_claim("wrong signature")
-    driver.assignment.on_welcome(WELCOME)
-    driver.assignment.on_refused("busy", "")
-    driver.assignment.on_refused("closed", "")
-    driver.assignment.on_disconnected("timeout")
-    assert (driver.assignment.state, driver.bans) == ("banned", ["wrong signature"])
+    driver.channel.on_welcome(WELCOME)
+    driver.channel.on_refused("busy", "")
+    driver.channel.on_refused("closed", "")
+    driver.channel.on_disconnected("timeout")
+    assert (driver.channel.state, driver.bans) == ("banned", ["wrong signature"])
     assert driver.assignment.next_poll().allow is None
-    driver.signals.end.assert_called_once()
+    assert driver.channel.ended.is_set()
+
+
+@pytest.mark.parametrize("steps", ["ban suspend", "suspend ban", "close suspend"])
+def test_a_branch_that_returns_revives_no_channel_that_had_ended(driver: Driver, steps: str) -> None:
+    for step in steps.split():
+        getattr(driver.channel, step)(*([] if step == "suspend" else ["a reason"]))
+    driver.channel.resume()
+    assert (driver.channel.is_over, driver.channel.reason) == (True, "a reason")
+
+
+def test_a_repeated_voucher_stays_within_a_cap_that_has_fallen(driver: Driver) -> None:
+    driver.add()
+    voucher = driver.send().allow
+    driver.channel.set_cap(1)
+    driver.channel.on_welcome(replace(WELCOME, known=[1]))
+    assert driver.poll().allow.total == "1"
+    driver.channel.set_cap(CAP)
+    assert driver.poll().allow == voucher
 
 
 def test_a_report_of_work_expires(driver: Driver) -> None:
@@ -392,7 +411,7 @@ def test_only_a_small_order_waits_for_more_units(driver: Driver) -> None:
 
 
 def test_a_longer_queue_batches_more_messages(driver: Driver) -> None:
-    driver.assignment.on_welcome(msgspec.structs.replace(WELCOME, workers=1))
+    driver.channel.on_welcome(msgspec.structs.replace(WELCOME, workers=1))
     delays = []
     for _ in range(60):
         driver.add()

@@ -90,7 +90,7 @@ class User:
         return found
 
     def banned(self):
-        return [each.k for each in self.runner.assignments if each.state == "banned"]
+        return [each.k for each in self.runner.assignments if each.channel.state == "banned"]
 
 
 @asynccontextmanager

@@ -242,7 +242,9 @@ async def test_a_miner_with_nothing_to_lose_gets_no_units(dice):
         await user.run(30)
         cover.access.add(miners[1].address)
         await asyncio.sleep(CHECK_SECONDS + 1)
-        assert [each.reason for each in user.runner.assignments] == ["its bond is gone"] * 2 + [""] * 2
+        assert [each.channel.reason for each in user.runner.assignments] == ["its bond is gone"] * 2 + [
+            ""
+        ] * 2
         await user.run(30)
     assert miners[0].requests == 0
     assert user.endings() == {True: 60}

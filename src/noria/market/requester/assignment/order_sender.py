@@ -23,11 +23,7 @@ class OrderSender:
         self._assignment = assignment
         self._connection = connection
         self._folders = FolderSender(assignment, connection)
-        self._woken = asyncio.Event()
-
-    def wake(self) -> None:
-        """Signal that the assignment may have replicas to order."""
-        self._woken.set()
+        self._woken = assignment.channel.has_orders
 
     async def run(self) -> None:
         """Send orders until cancelled."""

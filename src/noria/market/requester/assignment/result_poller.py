@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Any, Final, Protocol
 
 from noria.market.messages import Collect, Collected, Result
+from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
@@ -14,7 +15,7 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
     fetch_output,
 )
-from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
+from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
 POLLS_MAX: Final = 4
@@ -24,7 +25,7 @@ POLLS_MAX: Final = 4
 class _Assignment(Protocol):
     """What an `AssignmentState` and the assignment of a native job have in common."""
 
-    claimant: Claimant
+    channel: MinerChannel
 
     def poll_delay(self) -> float: ...
     def next_poll(self) -> Collect: ...
@@ -37,17 +38,11 @@ class _Assignment(Protocol):
 class ResultPoller:
     """Asks the assignment for its next poll, sends it and hands back the answer."""
 
-    def __init__(
-        self, assignment: _Assignment, connection: Connection, woken: asyncio.Event | None = None
-    ) -> None:
+    def __init__(self, assignment: _Assignment, connection: Connection) -> None:
         self._assignment = assignment
         self._connection = connection
-        self._woken = woken or asyncio.Event()
+        self._woken = assignment.channel.has_news
         self._downloads = BackgroundTasks("assignment", expected=(NotReachable, MinerRefused, InvalidClaim))
-
-    def wake(self) -> None:
-        """Send a new poll without waiting for the current one to return."""
-        self._woken.set()
 
     async def stop(self) -> None:
         """Cancel the downloads in progress."""
@@ -70,7 +65,7 @@ class ResultPoller:
             await stop_tasks(polls)
 
     async def _wait(self, polls: set[asyncio.Task[None]]) -> Iterable[asyncio.Task[Any]]:
-        """Wait for a poll to end or, if there is room for another, for `wake`; return the finished tasks."""
+        """Wait for a poll to end or, if there is room for another, for news; return the finished tasks."""
         woken = [asyncio.create_task(self._woken.wait())] if len(polls) < POLLS_MAX else []
         waiting: set[asyncio.Task[Any]] = {*polls, *woken}
         try:
@@ -89,7 +84,7 @@ class ResultPoller:
     async def _download(self, result: Result) -> None:
         assignment = self._assignment
         try:
-            output = await fetch_output(self._connection, assignment.claimant, result, ANSWER_SECONDS)
+            output = await fetch_output(self._connection, assignment.channel.claimant, result, ANSWER_SECONDS)
             assignment.on_output(result, output)
         except InvalidClaim as error:
             assignment.on_invalid_claim(str(error))

@@ -12,24 +12,28 @@ gives it replicas. The session asks it for the next message and hands it the ans
 
 from __future__ import annotations
 
-import logging
+import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from noria.market import messages
 from noria.market.messages import Allow, Collect, Collected, Failure, Order, Ordered, Result
+from noria.market.requester.assignment.channel import (
+    FINAL_REFUSALS,
+    IDLE_WAIT_MILLISECONDS,
+    ChannelState,
+    MinerChannel,
+)
 from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
 from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
-from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
-from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
-from noria.market.requester.job_config import JobTerms
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import AssignmentEvents, Claim, Replica
-from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim, check_result
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
@@ -48,44 +52,26 @@ PROGRAM_REUPLOADS: Final = 8
 ORDER_BYTES_MAX: Final = messages.MESSAGE_BYTES_MAX - (256 << 10)
 UNIT_OVERHEAD_BYTES: Final = 256
 BUSY_WAIT_MILLISECONDS: Final = 5_000
-IDLE_WAIT_MILLISECONDS: Final = 15_000
-APPROVAL_WAIT_MILLISECONDS: Final = 100
-"""A poll with approvals is short, because only its answer confirms that they arrived."""
-FINAL_REFUSALS: Final = (
-    "closed",
-    "wrong-terms",
-    "wrong-signature",
-    "old-version",
-    "malformed",
-    "not-mining",
-    "no-enclave",
-)
-
-LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class AssignmentState:
-    """One miner's part in a job: connection state, replicas, receipts and payment vouchers.
+    """One miner's replicas in a verified job, and how much it may charge for them.
 
     Parameters
     ----------
-    claimant, terms, budget
-        The assignment's identity, its job's terms, and its share of the job's money.
+    channel
+        The miner's connection state, receipts and vouchers.
     events
         The scheduler, which receives commitments, claims and failures.
     key
         Identifies the assignment in the scheduler. Equals its index, except after a reorganisation.
-    on_ban
-        Called with the reason when the miner is banned.
-    clock
-        Returns monotonic time in seconds.
 
     Attributes
     ----------
-    state, reason
-        See `AssignmentView`.
-    down_since
-        Time since which the assignment has been unusable; None while it is ready.
+    needs_key
+        Tells the session that the enclave lacks the job's key.
+    check_relay
+        Answers `is_relayed`. The session sets it.
     retirement
         Why the miner gets no further units; empty if it may. The assignment ends once its work is paid.
     lacks_program
@@ -94,39 +80,26 @@ class AssignmentState:
         The folders that the miner has, lacks or refuses.
     """
 
-    def __init__(
-        self,
-        claimant: Claimant,
-        terms: JobTerms,
-        budget: AssignmentBudget,
-        events: AssignmentEvents,
-        *,
-        key: int,
-        on_ban: Callable[[str], None],
-        clock: Callable[[], float],
-    ) -> None:
-        self.claimant = claimant
-        self.terms = terms
-        self.budget = budget
+    def __init__(self, channel: MinerChannel, events: AssignmentEvents, *, key: int) -> None:
+        # Other miners or local runs can replace a miner that has stopped mining.
+        channel.attach(self, (*FINAL_REFUSALS, "not-mining"))
+        self.channel = channel
+        self.claimant = channel.claimant
+        self.terms = channel.terms
+        self.budget = channel.budget
         self.k = key
-        self.price = budget.price
-        self.state = "finding"
-        self.reason = ""
+        self.price = channel.budget.price
         self.retirement = ""
         self.lacks_program = False
-        self.down_since: float | None = clock()
+        self.needs_key = asyncio.Event()
+        self.check_relay: Callable[[], bool] = bool
         self._events = events
-        self._on_ban = on_ban
-        self._clock = clock
-        self.attach(wake_sender=lambda: None, wake_poller=lambda: None, on_end=lambda: None)
-        self._receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
+        self._clock = channel.clock
         self._pace = Pace()
-        self.folders = MinerFolders(clock)
+        self.folders = MinerFolders(channel.clock)
         # The miner's latest report. `_needed` is the voucher total that releases its next result.
-        self._running = self._queued = self._held = 0
-        self._needed = self._committed = self._paid = 0
+        self._running = self._queued = self._held = self._needed = 0
         self._note = ""
-        self._answered_at = clock()
         # Unreleased replicas by number: all, those still to order, and those with an output in transit.
         self._replicas: dict[int, Replica] = {}
         self._to_order: dict[int, Replica] = {}
@@ -134,53 +107,37 @@ class AssignmentState:
         # Numbers in the unanswered order. The miner may already be running these units.
         self._ordering: set[int] = set()
         self._highest_number = 0
-        self._lacks_key = terms.custody is not None
+        self._lacks_key = channel.terms.custody is not None
         self._number_at_key = 0
         # Content of the next poll. The dictionaries are ordered sets of replica numbers.
-        self._to_acknowledge: dict[int, None] = {}
         self._to_reveal: dict[int, None] = {}
         self._to_cancel: dict[int, None] = {}
         self._wants_flush = False
-        self._sent_total = 0
         self._uploaded: set[bytes] = set()
         self._reuploads_left = PROGRAM_REUPLOADS
         self._order_at = 0.0
-
-    def attach(
-        self,
-        *,
-        wake_sender: Callable[[], None],
-        wake_poller: Callable[[], None],
-        on_end: Callable[[], None],
-        is_relayed: Callable[[], bool] = bool,
-    ) -> None:
-        """Set the callbacks for a pending order, an urgent poll, the assignment's end and its route."""
-        self._wake_sender = wake_sender
-        self._wake_poller = wake_poller
-        self._on_end = on_end
-        self._is_relayed = is_relayed
 
     # ------------------------------------------------------------ queries
 
     @property
     def is_usable(self) -> bool:
         """Whether the assignment accepts units now."""
-        return self.state == "ready"
+        return self.channel.is_ready
 
     @property
     def is_relayed(self) -> bool:
         """Whether the miner is connected only through a relay."""
-        return self._is_relayed()
+        return self.check_relay()
 
     @property
     def is_over(self) -> bool:
-        """Whether the assignment will never accept units again."""
-        return self.state in ("banned", "closed")
+        """Whether the assignment is closed or banned."""
+        return self.channel.is_over
 
     @property
     def is_at_work(self) -> bool:
         """Whether the miner recently reported running or queued units."""
-        is_recent = self._clock() - self._answered_at < WORK_SECONDS
+        is_recent = self._clock() - self.channel.answered_at < WORK_SECONDS
         return self.is_usable and is_recent and self._running + self._queued > 0
 
     @property
@@ -200,8 +157,8 @@ class AssignmentState:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the miner has an approval for every receipt, or the assignment has ended."""
-        return self._receipts.is_complete or self.is_over
+        """Whether the miner has confirmed all cancellations, and has an approval for every receipt."""
+        return self.channel.receipts.is_complete and not self.is_cancelling
 
     def objection(self, folder: Folder) -> str:
         """Return why the miner gets no unit with this folder; empty if it may."""
@@ -239,17 +196,8 @@ class AssignmentState:
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""
-        return AssignmentView(
-            k=self.claimant.k,
-            miner=checksum_address(self.claimant.miner),
-            price=str(self.price),
-            cap=str(self.budget.cap),
-            state=self.state,
-            allowed=str(self.budget.allowed),
-            earned=str(self.budget.received),
-            committed=str(self._committed),
-            paid=str(self._paid),
-            reason=self.reason,
+        return replace(
+            self.channel.view(),
             note=self._note,
             workers=self._pace.workers,
             window=self._pace.window,
@@ -257,10 +205,7 @@ class AssignmentState:
             running=self._running,
             queued=self._queued,
             held=self._held,
-            done=self.budget.units,
-            fuel=self.budget.fuel,
             units_per_second=round(self._pace.rate, 2),
-            silent_seconds=round(self._clock() - self._answered_at, 1),
             relayed=self.is_relayed,
             sent_bytes=self.folders.sent_bytes,
             upload_bytes=self.folders.total_bytes,
@@ -277,12 +222,12 @@ class AssignmentState:
         self._highest_number = max(self._highest_number, replica.number)
         state = replica.state
         self.budget.unit_fuel = max(state.need, min(state.fuel_limit, self.budget.court_fuel))
-        self._wake_sender()
+        self.channel.has_orders.set()
 
     def reveal(self, replica: Replica) -> None:
         """Ask the miner to reveal a committed result."""
         self._to_reveal[replica.number] = None
-        self._wake_poller()
+        self.channel.has_news.set()
 
     def cancel(self, replica: Replica) -> None:
         """Cancel a replica. An unfinished unit costs nothing."""
@@ -293,14 +238,12 @@ class AssignmentState:
             return
         self._to_reveal.pop(replica.number, None)
         self._to_cancel[replica.number] = None
-        self._wake_poller()
+        self.channel.has_news.set()
 
     def verified(self, replica: Replica) -> None:
         """Record that a replica's claim was verified."""
         if replica.claim is not None:
-            self.budget.verify(replica.claim.signed.receipt.fuel)
-            if self._receipts.verified(replica.claim.signed.receipt.index):
-                self._wake_poller()
+            self.channel.verify(replica.claim.signed.receipt)
             self.refresh_voucher()
 
     def retire(self, reason: str) -> None:
@@ -310,29 +253,12 @@ class AssignmentState:
     def flush(self) -> None:
         """Ask the miner to offer a batch of its remaining receipts."""
         self._wants_flush = True
-        self._wake_poller()
-
-    def close(self, reason: str = "") -> None:
-        """End the assignment, unless it has already ended."""
-        if not self.is_over:
-            self._end("closed", reason)
-
-    def exclude(self, reason: str) -> None:
-        """Close the assignment of a miner that is already banned."""
-        self.budget.is_banned = True
-        self.close(reason)
+        self.channel.has_news.set()
 
     def ban(self, reason: str) -> None:
         """End the assignment and report the ban. The miner gets no more vouchers."""
-        if self.state == "banned":
-            return
-        miner = checksum_address(self.claimant.miner)
-        k = self.claimant.k
-        LOGGER.warning("miner %s, assignment %s of job %s, is banned: %s", miner, k, self.terms.job, reason)
-        self.budget.is_banned = True
         self.lacks_program = False
-        self._end("banned", reason)
-        self._on_ban(reason)
+        self.channel.ban(reason)
 
     def _uncancelled(self) -> list[Replica]:
         return [replica for number, replica in self._replicas.items() if number not in self._to_cancel]
@@ -346,16 +272,11 @@ class AssignmentState:
     # ------------------------------------------------------------ connection state
 
     def on_welcome(self, welcome: messages.Welcome) -> None:
-        """Become ready and resend anything the miner may have lost; raise `InvalidClaim` for an impostor."""
-        self._answered_at = self._clock()
-        if welcome.miner != self.claimant.miner:
-            raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
-        if self.is_over:
-            return
-        self._pace.workers, self._pace.window = max(1, welcome.workers), max(1, welcome.window)
+        """Become ready and resend anything the miner may have lost."""
+        self._pace.workers = max(1, welcome.workers)
+        self._pace.window = max(1, welcome.window)
         self._uploaded.clear()
         self.folders.on_welcome()
-        self._sent_total = 0
         self._ordering.clear()
         known = set(welcome.known)
         for number in self._to_cancel.keys() - known:
@@ -369,33 +290,22 @@ class AssignmentState:
                 self._to_order.pop(number, None)
             if replica.reveal_requested:
                 self._to_reveal[number] = None
-        self.wake()
+        self.channel.wake()
         if self._lacks_key:
-            self._set_down("attesting", "")
+            self.channel.set_down(ChannelState.ATTESTING)
         else:
-            self.state = "ready"
-            self.reason = ""
-            self.down_since = None
+            self.channel.set_ready()
         self._events.assignment_back(self._uncancelled())
         self._events.fill()
 
-    def on_refused(self, name: str, message: str) -> None:
-        """Handle a refused request: close the assignment if the refusal is final, else greet again."""
-        if name in FINAL_REFUSALS:
-            self._abandon(message)
-            self._events.fill()
-        elif not self.is_over:
-            # unknown-job: its node lacks the block; no-session: it has restarted; busy: retry later.
-            self._set_down("greeting", message)
-
-    def on_disconnected(self, reason: str) -> None:
-        """Let other miners take over the replicas until this one is back."""
-        if self.is_over:
-            return
-        self._set_down("silent" if self.is_usable else "unreachable", reason)
-        if self._replicas:
-            self._events.assignment_lost(self.k)
-            self._events.fill()
+    def on_down(self, reason: str) -> None:
+        """Ask for the key, or let other miners take over the replicas of a miner that is gone."""
+        match self.channel.state:
+            case ChannelState.ATTESTING:
+                self.needs_key.set()
+            case ChannelState.SILENT | ChannelState.UNREACHABLE | ChannelState.CLOSED if self._replicas:
+                self._events.assignment_lost(self.k)
+                self._events.fill()
 
     def on_invalid_claim(self, reason: str) -> None:
         """Ban the miner and reschedule its units."""
@@ -403,50 +313,28 @@ class AssignmentState:
         self._events.assignment_banned(self.k)
         self._events.fill()
 
-    def wake(self) -> None:
-        """Prompt both loops to check for messages to send."""
-        self._wake_sender()
-        self._wake_poller()
-
     def _on_miner_unable(self, reason: str, message: str) -> None:
         if not self.is_over:
             self.lacks_program = reason == "program"
-        self._abandon(f"{reason}: {message}")
-
-    def _abandon(self, reason: str) -> None:
-        self.close(reason)
-        self._events.assignment_lost(self.k)
-
-    def _end(self, state: str, reason: str) -> None:
-        self._set_down(state, reason)
-        self._on_end()
-        self.wake()
-
-    def _set_down(self, state: str, reason: str) -> None:
-        self.state = state
-        self.reason = reason
-        self.down_since = self.down_since or self._clock()
+        self.channel.close(f"{reason}: {message}")
 
     # ------------------------------------------------------------ the key of a confidential job
 
     def on_key_delivered(self) -> None:
         """Become ready, now that the enclave has the job's key."""
         self._lacks_key, self._number_at_key = False, self._highest_number
-        if self.state == "attesting":
-            self.state = "ready"
-            self.reason = ""
-            self.down_since = None
+        if self.channel.state is ChannelState.ATTESTING:
+            self.channel.set_ready()
             self._events.fill()
 
     def on_key_delayed(self, reason: str) -> None:
         """Record why the enclave cannot get the key yet."""
-        if self.state == "attesting":
-            self.reason = reason
+        if self.channel.state is ChannelState.ATTESTING:
+            self.channel.reason = reason
 
     def on_enclave_rejected(self, reason: str) -> None:
         """End the assignment without a ban: an honest miner's machine can become outdated."""
-        self._abandon(f"its enclave is not acceptable: {reason}")
-        self._events.fill()
+        self.channel.close(f"its enclave is not acceptable: {reason}")
 
     def _on_not_run(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
         if reason == messages.FOLDER_MISSING and replica.state.folder is not None:
@@ -459,8 +347,7 @@ class AssignmentState:
         # An older replica reports a loss that the latest delivery has repaired.
         if replica.number > self._number_at_key and self.is_usable:
             self._lacks_key = True
-            self._set_down("attesting", "")
-            self._wake_sender()
+            self.channel.set_down(ChannelState.ATTESTING)
         self._events.on_returned(replica)
 
     # ------------------------------------------------------------ folders
@@ -480,7 +367,7 @@ class AssignmentState:
     def on_chunk(self, folder: Folder, size: int) -> None:
         """Record that the miner has stored a chunk."""
         self.folders.on_chunk(folder, size)
-        self._answered_at = self._clock()
+        self.channel.answered_at = self._clock()
         self._events.on_chunk(self._to_order.values(), size)
 
     def on_folder_uploaded(self, folder: Folder, seconds: float) -> None:
@@ -587,7 +474,7 @@ class AssignmentState:
 
     def on_ordered(self, order: Order, answer: Ordered) -> None:
         """Apply the miner's answer to an order."""
-        self._answered_at = self._clock()
+        self.channel.answered_at = self._clock()
         self._ordering.clear()
         refusals = {each.number: each for each in answer.refused}
         # Accepted units count as queued until the miner's next report.
@@ -598,7 +485,7 @@ class AssignmentState:
             if unit.number in self._to_cancel:
                 if refusal is None:
                     # The cancellation may have overtaken the order, so send it again.
-                    self._wake_poller()
+                    self.channel.has_news.set()
                 else:
                     self._forget(unit.number)
             elif refusal is not None and unit.number in self._replicas:
@@ -652,17 +539,13 @@ class AssignmentState:
         self._to_reveal.clear()
         flush = self._wants_flush
         self._wants_flush = False
-        approvals = self._receipts.approvals()
         wait = BUSY_WAIT_MILLISECONDS if self._replicas else IDLE_WAIT_MILLISECONDS
-        return Collect(
-            self.terms.job,
-            self.claimant.k,
-            APPROVAL_WAIT_MILLISECONDS if approvals else wait,
-            taken=list(self._to_acknowledge)[: messages.UNIT_NUMBERS_MAX],
+        return self.channel.poll(
+            Collect,
+            wait,
             open=reveals[: messages.UNIT_NUMBERS_MAX],
             cancel=list(self._to_cancel)[: messages.UNIT_NUMBERS_MAX],
             allow=self._next_voucher(),
-            approvals=approvals,
             flush=flush,
         )
 
@@ -671,30 +554,22 @@ class AssignmentState:
 
         Returns the results whose outputs the caller must download and pass to `on_output`.
         """
-        self._answered_at = self._clock()
-        for number in poll.taken:
-            self._to_acknowledge.pop(number, None)
-        self._receipts.acknowledge(poll.approvals)
         self._running = answer.running
         self._queued = answer.queued
         self._held = answer.held
         self._note = answer.note
-        self._committed = max(self._committed, int(answer.committed))
-        self._paid = max(self._paid, int(answer.paid))
         for seal in answer.seals:
             self._on_commitment(seal.number, Hash32(seal.seal))
         results = sorted(answer.results, key=lambda result: result.index)
         downloads = [result for result in results if self._on_result(result)]
         for failure in answer.failures:
             self._on_failure(failure)
+        self.channel.on_answer(poll, answer)
         self._needed = int(answer.needed)
         if self._needed > self.budget.received and self.price:
             self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
-        if self._raise_total() or len(self._to_acknowledge) >= messages.UNITS_MAX:
-            self._wake_poller()
-        for offer in answer.offers:
-            if self._receipts.consider(offer):
-                self._wake_poller()
+        if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
+            self.channel.has_news.set()
         self._events.fill()
         return downloads
 
@@ -721,7 +596,7 @@ class AssignmentState:
         self._events.on_commitment(replica, commitment)
 
     def _on_failure(self, failure: Failure) -> None:
-        self._to_acknowledge[failure.number] = None
+        self.channel.to_acknowledge.add(failure.number)
         if (replica := self._find(failure.number)) is None:
             return
         was_cancelled = failure.number in self._to_cancel
@@ -734,7 +609,7 @@ class AssignmentState:
     def _on_result(self, result: Result) -> bool:
         """Handle a result; return whether a download of its output must start."""
         if (replica := self._find(result.number)) is None:
-            self._to_acknowledge[result.number] = None
+            self.channel.to_acknowledge.add(result.number)
             return False
         if result.number in self._downloading:
             return False
@@ -743,8 +618,7 @@ class AssignmentState:
         if result.output is not None:
             self._receive(replica, result, result.output)
             return False
-        if result.output_bytes > self.terms.rules.output_bytes_max:
-            raise InvalidClaim(f"the output of unit {result.number} is too long: {result.output_bytes} bytes")
+        self.channel.check_length(result.number, result.output_bytes)
         self._downloading[result.number] = replica
         return True
 
@@ -759,15 +633,14 @@ class AssignmentState:
             input_bytes=replica.state.input_bytes,
             seal=replica.commitment if replica.needs_commitment else None,
             price=self.price,
-            find_proof=partial(self._receipts.find_proof, result.index),
+            find_proof=partial(self.channel.receipts.find_proof, result.index),
             has_folder=replica.state.folder is not None,
         )
         if self.terms.custody is not None:
             signed = self.terms.custody.check(signed, result, output)
-        self._receipts.receive(signed.receipt)
-        self.budget.receive(result.fuel)
+        self.channel.receive(signed.receipt)
         self._forget(result.number)
-        self._to_acknowledge[result.number] = None
+        self.channel.to_acknowledge.add(result.number)
         self._pace.on_result(self._clock())
         if replica.state.folder is not None:
             self.folders.on_result(replica.state.folder)
@@ -776,15 +649,10 @@ class AssignmentState:
 
     # ------------------------------------------------------------ payment vouchers
 
-    def set_cap(self, cap: int) -> None:
-        """Adopt the on-chain cap, but never go below the total already authorised."""
-        self.budget.cap = max(cap, self.budget.allowed)
-        self.wake()
-
     def refresh_voucher(self) -> None:
         """Poll at once if the miner is waiting for a voucher that it can have now."""
-        if self._needed > self._sent_total and self._raise_total():
-            self._wake_poller()
+        if self._needed > self.channel.sent_total and self._raise_total():
+            self.channel.has_news.set()
 
     def _target_total(self) -> int:
         """Return the total that the miner should be able to charge, ignoring the cap."""
@@ -810,11 +678,9 @@ class AssignmentState:
 
     def _raise_total(self) -> bool:
         """Update the authorised total; return whether it exceeds the last voucher sent."""
-        self.budget.allow(self._target_total())
-        return self.budget.allowed > self._sent_total and not self.budget.is_banned
+        if not self.is_over:
+            self.budget.allow(self._target_total())
+        return self.channel.has_voucher
 
     def _next_voucher(self) -> Allow | None:
-        if not self._raise_total():
-            return None
-        self._sent_total = self.budget.allowed
-        return self.terms.voucher(self.claimant.k, self.budget.allowed)
+        return self.channel.next_voucher() if self._raise_total() else None

@@ -8,6 +8,7 @@ from typing import Final
 from noria.bindings.access import ChainAccessError
 from noria.market.enclaves.evidence import EnclaveRejected, Objection
 from noria.market.messages import Attest, Attestation, Stored, key_upload
+from noria.market.requester.assignment.channel import ChannelState
 from noria.market.requester.assignment.connection import ANSWER_SECONDS, Connection, MinerRefused
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.confidential.key_custody import KeyCustody
@@ -25,20 +26,16 @@ class KeySender:
         self._assignment = assignment
         self._connection = connection
         self._custody = custody
-        self._woken = asyncio.Event()
+        self._woken = assignment.needs_key
         # Sending the same bytes again tells the host nothing, so it does not count as another delivery.
         self._unconfirmed: tuple[Attestation, bytes] | None = None
-
-    def wake(self) -> None:
-        """Signal that the enclave may lack the key."""
-        self._woken.set()
 
     async def run(self) -> None:
         """Deliver the key until cancelled."""
         while True:
             self._woken.clear()
             backoff = Backoff(*RETRY_SECONDS)
-            while self._assignment.state == "attesting":
+            while self._assignment.channel.state is ChannelState.ATTESTING:
                 if reason := await self._attempt():
                     self._assignment.on_key_delayed(plain_text(reason))
                     await asyncio.sleep(backoff.next_pause())

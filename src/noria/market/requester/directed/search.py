@@ -1,4 +1,4 @@
-"""Find out which miners a directed job can name."""
+"""Find out which miners a job can name."""
 
 from __future__ import annotations
 

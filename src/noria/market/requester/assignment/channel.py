@@ -1,0 +1,307 @@
+"""The requester's side of the payment channel with one miner (protocol 5.2). It does no I/O."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Container
+from enum import StrEnum
+from typing import Any, Final, Protocol, TypeVar
+
+from noria.market.messages import UNIT_NUMBERS_MAX, Allow, Collect, Collected, Result, Welcome
+from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
+from noria.market.requester.budget import AssignmentBudget
+from noria.market.requester.errors import plain_text
+from noria.market.requester.job_config import JobTerms
+from noria.market.requester.status import AssignmentView
+from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
+from noria.primitives.addresses import checksum_address
+from noria.work.units.receipts import Receipt
+
+IDLE_WAIT_MILLISECONDS: Final = 15_000
+APPROVAL_WAIT_MILLISECONDS: Final = 100
+"""A poll with approvals is short, because only its answer confirms that they arrived."""
+FINAL_REFUSALS: Final = ("closed", "wrong-terms", "wrong-signature", "old-version", "malformed", "no-enclave")
+"""The refusals that end an assignment of any kind."""
+REASON_LENGTH: Final = 500
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+Poll = TypeVar("Poll", bound=Collect)
+
+
+class ChannelState(StrEnum):
+    """The state of a channel. Journals store the values."""
+
+    FINDING = "finding"
+    UNREACHABLE = "unreachable"
+    GREETING = "greeting"
+    ATTESTING = "attesting"
+    READY = "ready"
+    SILENT = "silent"
+    BANNED = "banned"
+    CLOSED = "closed"
+
+
+class Assignment(Protocol):
+    """One miner's units. Each kind of job has its own class, which attaches itself to a channel."""
+
+    channel: MinerChannel
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the miner has all that it needs before the job closes."""
+
+    def on_welcome(self, welcome: Welcome) -> None:
+        """Learn which units the miner still has, and make the channel ready."""
+
+    def on_down(self, reason: str) -> None:
+        """Learn that the channel has a new state other than ready."""
+
+    def on_invalid_claim(self, reason: str) -> None:
+        """Ban the miner."""
+
+    def flush(self) -> None:
+        """Ask the miner to offer a batch of its remaining receipts."""
+
+    def view(self) -> AssignmentView:
+        """Return the channel's snapshot, with the counts of units."""
+
+
+class MinerChannel:
+    """One miner's connection state, ban, receipts, vouchers and polls.
+
+    Parameters
+    ----------
+    claimant, terms, budget
+        The assignment's identity, its job's terms, and its share of the job's money.
+    on_ban
+        Called with the reason when the miner is banned.
+    clock
+        Returns monotonic time in seconds.
+
+    Attributes
+    ----------
+    state, reason, workers
+        See `AssignmentView`.
+    is_ready
+        Whether the state is ready. It is stored, because schedulers read it many times for each unit.
+    down_since, answered_at
+        Since when the channel has not been ready, or None; and the time of the miner's last answer.
+    to_acknowledge
+        The numbers of the units whose results or failures the miner may forget.
+    sent_total
+        The total of the last voucher in this session.
+    has_orders, has_news, ended
+        Tell the session to send an order, to poll at once, and to stop.
+    """
+
+    def __init__(
+        self,
+        claimant: Claimant,
+        terms: JobTerms,
+        budget: AssignmentBudget,
+        *,
+        on_ban: Callable[[str], None],
+        clock: Callable[[], float],
+    ) -> None:
+        self.claimant = claimant
+        self.terms = terms
+        self.budget = budget
+        self.clock = clock
+        self._on_ban = on_ban
+        self.state = ChannelState.FINDING
+        self.is_ready = False
+        self.reason = ""
+        self.workers = 0
+        self.down_since: float | None = clock()
+        self.answered_at = clock()
+        self.receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
+        self.to_acknowledge: set[int] = set()
+        self.sent_total = 0
+        self.has_orders = asyncio.Event()
+        self.has_news = asyncio.Event()
+        self.ended = asyncio.Event()
+        self._is_suspended = False
+        self._committed = 0
+        self._paid = 0
+
+    def attach(self, assignment: Assignment, final_refusals: Container[str] = FINAL_REFUSALS) -> None:
+        """Name the assignment that learns of each change, and the refusals that end it. Call this first."""
+        self._assignment = assignment
+        self._final_refusals = final_refusals
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the channel is closed or banned."""
+        return self.ended.is_set()
+
+    def wake(self) -> None:
+        """Prompt the session to look for orders and to poll."""
+        self.has_orders.set()
+        self.has_news.set()
+
+    def view(self) -> AssignmentView:
+        """Return a snapshot."""
+        return AssignmentView(
+            k=self.claimant.k,
+            miner=checksum_address(self.claimant.miner),
+            price=str(self.budget.price),
+            cap=str(self.budget.cap),
+            state=self.state.value,
+            allowed=str(self.budget.allowed),
+            earned=str(self.budget.received),
+            committed=str(self._committed),
+            paid=str(self._paid),
+            reason=self.reason,
+            workers=self.workers,
+            done=self.budget.units,
+            fuel=self.budget.fuel,
+            silent_seconds=round(self.clock() - self.answered_at, 1),
+        )
+
+    # ------------------------------------------------------------ the connection
+
+    def on_welcome(self, welcome: Welcome) -> None:
+        """Start a session; raise `InvalidClaim` for an impostor."""
+        self.answered_at = self.clock()
+        if welcome.miner != self.claimant.miner:
+            raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
+        if self.is_over:
+            return
+        self.workers = welcome.workers
+        self.sent_total = 0
+        self._assignment.on_welcome(welcome)
+
+    def on_refused(self, name: str, message: str) -> None:
+        """Close the channel if the refusal is final, else greet again."""
+        if name in self._final_refusals:
+            self.close(message)
+        else:
+            # unknown-job: its node lacks the block; no-session: it has restarted; busy: retry later.
+            self.set_down(ChannelState.GREETING, message)
+
+    def on_disconnected(self, reason: str) -> None:
+        """Wait for the miner to come back."""
+        self.set_down(ChannelState.SILENT if self.is_ready else ChannelState.UNREACHABLE, reason)
+
+    def set_ready(self) -> None:
+        """Accept units, unless the channel is over."""
+        if not self.is_over:
+            self._enter(ChannelState.READY, "")
+
+    def set_down(self, state: ChannelState, reason: str = "") -> None:
+        """Enter a state other than ready, unless the channel is over."""
+        if not self.is_over:
+            self._enter(state, reason)
+            self._assignment.on_down(reason)
+
+    def close(self, reason: str = "") -> None:
+        """End the channel, unless it is over."""
+        self.set_down(ChannelState.CLOSED, reason)
+
+    def exclude(self, reason: str) -> None:
+        """Close the channel of a miner that must get no money, without a new ban."""
+        self.budget.is_banned = True
+        self.close(reason)
+
+    def ban(self, reason: str) -> None:
+        """End the channel and report the ban. The miner gets no further voucher or approval."""
+        if self.state is ChannelState.BANNED:
+            return
+        miner = checksum_address(self.claimant.miner)
+        k = self.claimant.k
+        LOGGER.warning("miner %s, assignment %s of job %s, is banned: %s", miner, k, self.terms.job, reason)
+        self.budget.is_banned = True
+        self._enter(ChannelState.BANNED, reason)
+        self._assignment.on_down(f"it is banned: {reason}")
+        self._on_ban(reason)
+
+    def suspend(self) -> None:
+        """Close the channel for as long as the chain lacks its assignment."""
+        self._is_suspended = not self.is_over
+        self.close("a reorganisation changed the job")
+
+    def resume(self) -> None:
+        """Undo `suspend`. A channel that is over for another reason stays so."""
+        if self._is_suspended and not self.budget.is_banned:
+            self.ended.clear()
+            self.down_since = None
+            self._enter(ChannelState.FINDING, "")
+        self._is_suspended = False
+
+    def _enter(self, state: ChannelState, reason: str) -> None:
+        self.state = state
+        self.is_ready = state is ChannelState.READY
+        self.reason = plain_text(reason, REASON_LENGTH)
+        self.down_since = None if self.is_ready else self.down_since or self.clock()
+        if state in (ChannelState.CLOSED, ChannelState.BANNED):
+            self.ended.set()
+
+    # ------------------------------------------------------------ vouchers
+
+    def set_cap(self, cap: int) -> None:
+        """Adopt the cap on chain. After a reorganisation, it can be lower than an earlier voucher."""
+        if cap != self.budget.cap:
+            self.budget.cap = cap
+            self.wake()
+
+    @property
+    def has_voucher(self) -> bool:
+        """Whether the budget allows more, within the cap, than the miner has a voucher for."""
+        return min(self.budget.allowed, self.budget.cap) > self.sent_total and not self.is_over
+
+    def next_voucher(self) -> Allow | None:
+        """Sign a voucher if `has_voucher` says so."""
+        if not self.has_voucher:
+            return None
+        self.sent_total = min(self.budget.allowed, self.budget.cap)
+        return self.terms.voucher(self.claimant.k, self.sent_total)
+
+    # ------------------------------------------------------------ polls and receipts
+
+    def poll(self, kind: type[Poll], wait_milliseconds: int, **fields: Any) -> Poll:
+        """Return a poll with the pending acknowledgements and approvals, and the assignment's `fields`."""
+        approvals = [] if self.budget.is_banned else self.receipts.approvals()
+        return kind(
+            self.terms.job,
+            self.claimant.k,
+            APPROVAL_WAIT_MILLISECONDS if approvals else wait_milliseconds,
+            taken=sorted(self.to_acknowledge)[:UNIT_NUMBERS_MAX],
+            approvals=approvals,
+            **fields,
+        )
+
+    def on_answer(self, poll: Collect, answer: Collected) -> None:
+        """Note what a poll has delivered, and consider the miner's batches; raise `InvalidClaim`."""
+        self.answered_at = self.clock()
+        self._committed = int(answer.committed)
+        self._paid = int(answer.paid)
+        self.to_acknowledge.difference_update(poll.taken)
+        self.receipts.acknowledge(poll.approvals)
+        for offer in answer.offers:
+            if self.receipts.consider(offer):
+                self.has_news.set()
+
+    def receive(self, receipt: Receipt) -> None:
+        """Count a receipt's price; raise `InvalidClaim` if its index is used or too far ahead."""
+        self.receipts.receive(receipt)
+        self.budget.receive(receipt.fuel)
+
+    def verify(self, receipt: Receipt) -> None:
+        """Accept a received receipt, so that its batch can be approved."""
+        self.budget.verify(receipt.fuel)
+        if self.receipts.verified(receipt.index):
+            self.has_news.set()
+
+    def on_repeated(self, result: Result) -> None:
+        """Acknowledge the result of a unit that has ended, in a job that verifies receipts on arrival."""
+        self.to_acknowledge.add(result.number)
+        if result.index >= self.budget.units:
+            # An honest miner does this if an order from before a disconnection reaches it very late.
+            self.close(f"it charged for unit {result.number}, which had ended")
+
+    def check_length(self, number: int, output_bytes: int) -> None:
+        """Raise `InvalidClaim` if a unit's output exceeds the job's limit."""
+        if output_bytes > self.terms.rules.output_bytes_max:
+            raise InvalidClaim(f"the output of unit {number} is too long: {output_bytes} bytes")

@@ -1,0 +1,1 @@
+"""The life cycle that verified, native and streaming jobs share."""

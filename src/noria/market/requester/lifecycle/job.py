@@ -1,0 +1,473 @@
+"""Open a job, follow the chain, move the job's money and close it (protocol 5.2).
+
+`docs/internals/job-life-cycle.md` gives the states, and the rule for each kind of reorganisation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any, Final, Generic
+
+from noria.bindings.access import ChainAccessError, InsufficientFunds
+from noria.bindings.market.values import Job, JobState
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.budget import JobBudget
+from noria.market.requester.errors import JobClosed, JobError, JobNotOpened, NotFunded, OpeningOverdue
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract, OpenedJob
+from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.lifecycle.draw import Draw
+from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.roster import Roster
+from noria.market.requester.lifecycle.workload import A, Workload
+from noria.market.requester.status import JobView
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.concurrency.background import BackgroundTasks, race
+
+HEAD_SECONDS: Final = 5.0
+"""The job reads the chain after each block, and after this time without one."""
+NODE_RETRY_SECONDS: Final = 1.0
+"""Delay before retrying a failed request to the node."""
+RAISE_RETRY_SECONDS: Final = 3.0
+"""Delay after a failed attempt to raise a cap."""
+FLUSH_SECONDS: Final = 4.0
+"""Time for the miners to offer their last batches and receive the approvals."""
+HURRIED_FLUSH_SECONDS: Final = 1.0
+CLOSE_SECONDS: Final = 20.0
+STOP_SECONDS: Final = 2.0
+"""Time for the job's tasks to stop."""
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+class JobLifecycle(Generic[A]):
+    """One job on the chain and in the journal. It knows no units, and belongs to one event loop.
+
+    Parameters
+    ----------
+    workload
+        Gives the miners their units.
+    chain
+        Sends the job's transactions and reads its on-chain state.
+    transport
+        Connects to the miners.
+    config
+        The job's terms and key.
+    journal
+        Stores the job and its receipts; None to store nothing.
+    notices
+        Receives the warnings.
+    clock
+        Returns monotonic time in seconds.
+
+    Attributes
+    ----------
+    state, problem
+        See `JobView`.
+    head
+        The number of the node's head; 0 until the job is open.
+    ended, end_reason
+        Whether the job takes no more units, and why.
+    is_closed_on_chain
+        Whether the chain has confirmed the closing.
+    tasks
+        Background tasks that stop when the job has closed.
+    """
+
+    def __init__(
+        self,
+        workload: Workload[A],
+        chain: JobContract,
+        transport: WorkTransport,
+        config: JobConfig,
+        *,
+        journal: JobJournal | None,
+        notices: Notices,
+        clock: Callable[[], float],
+    ) -> None:
+        self.chain = chain
+        self.config = config
+        self.clock = clock
+        self.state = "new"
+        self.problem = ""
+        self.head = 0
+        self.ended = asyncio.Event()
+        self.end_reason = ""
+        self.is_closed_on_chain = False
+        self.budget = JobBudget(total=config.plan.budget)
+        self.writer = JournalWriter(journal, config, chain.requester, clock, notices.machine)
+        self.tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
+        self.roster = Roster(
+            workload,
+            chain,
+            transport,
+            config,
+            budget=self.budget,
+            writer=self.writer,
+            tasks=self.tasks,
+            clock=clock,
+        )
+        self._workload = workload
+        self._notices = notices
+        self._draw = Draw(chain, self.tasks)
+        self._opened: OpenedJob | None = None
+        self._opening_may_come = False
+        self._highest_head = 0
+        self._balance: int | None = None
+        self._pending_top_ups = 0
+        self._raise_at = 0.0
+        self._raise_problem = ""
+        self._began_at = clock()
+        self._hurry = False
+        self._running = asyncio.Lock()
+
+    @property
+    def number(self) -> int:
+        """The job's number on chain; 0 until it is open."""
+        return 0 if self._opened is None else self._opened.number
+
+    def view(self) -> JobView:
+        """Return a snapshot of the job, without the counts of units."""
+        config = self.config
+        return JobView(
+            state=self.state,
+            requester=checksum_address(self.chain.requester),
+            budget=str(self.budget.total),
+            max_price=str(config.plan.max_price),
+            miners=config.plan.miners,
+            replicas=config.replicas,
+            job=self.number or None,
+            balance=None if self._balance is None else str(self._balance),
+            free=str(self.budget.free),
+            spent=str(self.budget.spent),
+            is_directed=bool(config.plan.named),
+            opened_block=0 if self._opened is None else self._opened.block,
+            head_block=self.head,
+            assign_blocks=self._draw.within_blocks,
+            places=tuple(assignment.view() for assignment in self.roster.current),
+            problem=self.problem,
+            seconds=round(self.clock() - self._began_at, 1),
+        )
+
+    # ------------------------------------------------------------ running
+
+    async def run(self, *loops: Coroutine[Any, Any, None]) -> None:
+        """Open the job if it is new, follow it until it ends, and close it. Call this once.
+
+        The workload's endless `loops` run until the job ends. An error in one of them closes the job too.
+        """
+        async with self._running:
+            try:
+                await race(self._serve(), *loops)
+            except (JobError, ChainAccessError, JournalError) as error:
+                self._fail(error)
+            finally:
+                await self._finish()
+
+    def end(self, *, hurry: bool = False) -> None:
+        """Fail the unfinished units, and let `run` close the job. In a `hurry`, it waits less for others."""
+        self._hurry = self._hurry or hurry
+        if self.state == "new":
+            self.state = "closed"
+        self._end(JobClosed("the job was closed"))
+
+    async def wait_closed(self) -> None:
+        """Wait until `run` has returned, if it has begun."""
+        async with self._running:
+            pass
+
+    def _fail(self, error: Exception) -> None:
+        LOGGER.info("job %s failed: %s", self.number, error)
+        self.problem = str(error)
+        self._end(error if isinstance(error, JobError) else JobError(str(error)))
+
+    def _end(self, error: JobError) -> None:
+        if not self.ended.is_set():
+            self.end_reason = str(error)
+            self.ended.set()
+            self._workload.on_ended(error)
+
+    async def _serve(self) -> None:
+        if self.state == "new":
+            await self._open()
+        if not self.ended.is_set():
+            await race(self._follow_chain(), self._tick(), self.ended.wait())
+
+    async def _tick(self) -> None:
+        while not self.writer.is_asked_to_close:
+            seconds = self._workload.tick()
+            if self.budget.should_warn():
+                self._notices.budget(self.budget.warning())
+            self.writer.write(self._workload.view)
+            await asyncio.sleep(seconds)
+        raise JobClosed("another process cancelled the job (`noria job cancel`)")
+
+    # ------------------------------------------------------------ opening
+
+    async def open(self) -> None:
+        """Open the job ahead of `run`, which must follow even if this fails.
+
+        Raises
+        ------
+        JobError, ChainAccessError, JournalError
+            If the job cannot be opened.
+        """
+        try:
+            await self._open()
+        except (JobError, ChainAccessError, JournalError) as error:
+            self._fail(error)
+            raise
+
+    async def _open(self) -> None:
+        self.state = "opening"
+        self.writer.begin()
+        await self._read_balance()
+        head = await self.chain.head()
+        self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
+        # However the wait ends, a later block may include the transaction and lock the budget.
+        self._opening_may_come = True
+        try:
+            self._opened = await self.chain.open(self.config.plan, self.config.session_key.address)
+        except JobError as error:
+            self._opening_may_come = isinstance(error, OpeningOverdue)
+            raise
+        LOGGER.info("job %s opened in block %s", self.number, self._opened.block)
+        self.state = "running" if self.config.plan.named else "assigning"
+        self.writer.write(self._workload.view, force=True)
+        if not self.ended.is_set():
+            with suppress(ChainAccessError):  # `_follow_chain` tries again.
+                await self._on_head(self._opened.block)
+
+    # ------------------------------------------------------------ following the chain
+
+    async def _follow_chain(self) -> None:
+        while True:
+            try:
+                head = await self.chain.wait_head(self.head, HEAD_SECONDS)
+                await self._on_head(head.number)
+            except ChainAccessError as error:
+                self.problem = f"cannot query the node: {error}"
+                await asyncio.sleep(NODE_RETRY_SECONDS)
+
+    async def _on_head(self, number: int) -> None:
+        self.head = number
+        self._highest_head = max(self._highest_head, number)
+        job = await self._find_job()
+        if job is None:
+            await self._check_funding()
+            self.problem = self._reverted
+        elif job.state is JobState.OPEN:
+            await self._draw.advance(job, number)
+            self.problem = self._draw.problem
+        elif job.state is JobState.ASSIGNED:
+            await self._read_assignments(job)
+            self._draw.on_drawn()
+            self.state = "running"
+            self.problem = "" if self.may_raise else self._raise_problem
+            await self._read_balance()
+        elif self.state == "assigning":
+            raise JobClosed(f"job {job.number} was closed before its miners were drawn")
+        else:
+            raise JobClosed(
+                f"job {job.number} is over: its deadline has passed, or another process closed it"
+            )
+
+    @property
+    def _reverted(self) -> str:
+        return f"a reorganisation reverted job {self.number}: it waits for a block again"
+
+    async def _find_job(self) -> Job | None:
+        """Read the job by its session key: a reorganisation can remove it, or give its number to another."""
+        assert self._opened is not None
+        key = self.config.session_key.address
+        job = await self.chain.job(self.number)
+        if job is None or job.session_key != key:
+            found = await self.chain.reopened(self._opened, key)
+            job = None if found is None else await self.chain.job(found.number)
+        if job is None or job.session_key != key:
+            return None
+        if job.number != self.number:
+            LOGGER.warning("job %s is job %s after a reorganisation", self.number, job.number)
+            self.roster.supersede(self.roster.current)
+        self._opened = OpenedJob(job.number, job.opened_block)
+        return job
+
+    async def _check_funding(self) -> None:
+        """Raise `JobNotOpened` if the account can no longer pay for its reverted opening."""
+        if self.head < self._highest_head:
+            return  # The node is catching up.
+        budget = self.config.plan.budget
+        balance = await self.chain.balance()
+        # The balance is also low if a block has included the opening since the first search.
+        if balance < budget and await self._find_job() is None:
+            self.roster.supersede(self.roster.current)
+            raise JobNotOpened(
+                f"a reorganisation reverted job {self.number} and a payment to its account: "
+                f"{checksum_address(self.chain.requester)} has {exact_amount(balance)}, the budget is "
+                f"{exact_amount(budget)}. Nothing is locked, nothing was paid: run it again"
+            )
+
+    async def _read_assignments(self, job: Job) -> None:
+        """Adopt the chain's assignments, caps and budget.
+
+        A reading may or may not show a transaction that overlaps it. An amount that the job itself is
+        changing therefore waits for the next reading.
+        """
+        former_total = self.budget.total
+        former_caps = {each.channel: each.channel.budget.cap for each in self.roster.current}
+        rows = await self.chain.assignments(job.number)
+        total = job.free + sum(row.cap for row in rows)
+        if total != former_total and await self.chain.job(job.number) != job:
+            return  # A block came between the two requests.
+        added = self.roster.update(job, rows)
+        for assignment, row in zip(self.roster.current, rows, strict=True):
+            channel = assignment.channel
+            if not channel.budget.raising and channel.budget.cap == former_caps.get(channel):
+                channel.set_cap(row.cap)
+        if not self._pending_top_ups and self.budget.total == former_total:
+            self._set_total(total)
+        if not self.ended.is_set():
+            for assignment in added:
+                self.roster.connect(assignment)
+
+    async def _read_balance(self) -> None:
+        with suppress(ChainAccessError):
+            self._balance = await self.chain.balance()
+
+    # ------------------------------------------------------------ money
+
+    async def top_up(self, amount: int) -> None:
+        """Add `amount` wei to the budget.
+
+        Raises
+        ------
+        JobError, ChainAccessError
+            If the job is not on chain or the transaction fails.
+        """
+        if self._opened is None:
+            raise JobNotOpened("the job is not open yet: submit the first call, then try again")
+        if await self._find_job() is None:
+            raise JobNotOpened(self._reverted)
+        self._pending_top_ups += 1
+        try:
+            await self.chain.top_up(self.number, amount)
+        finally:
+            self._pending_top_ups -= 1
+        self._set_total(self.budget.total + amount)
+
+    def _set_total(self, total: int) -> None:
+        has_grown = total > self.budget.total
+        self.budget.set_total(total)
+        if has_grown and not self.ended.is_set():
+            self._workload.on_funded()
+
+    @property
+    def may_raise(self) -> bool:
+        """Whether the delay after a failed raise has passed."""
+        return self.clock() >= self._raise_at
+
+    def raise_cap(
+        self, channel: MinerChannel, amount: int, on_unfunded: Callable[[NotFunded], None] | None = None
+    ) -> None:
+        """Start to move `amount` available wei into a cap that has no pending raise.
+
+        `on_unfunded` is called if the account cannot pay the transaction's fee.
+        """
+        self.budget.begin_raise(channel.claimant.k, amount)
+        self.tasks.spawn(self._raise_cap(channel, amount, on_unfunded))
+
+    async def _raise_cap(
+        self, channel: MinerChannel, amount: int, on_unfunded: Callable[[NotFunded], None] | None
+    ) -> None:
+        cap = channel.budget.cap + amount
+        try:
+            await self.chain.raise_cap(channel.claimant.job, channel.claimant.k, amount)
+            channel.set_cap(cap)
+        except ChainAccessError as error:
+            self._raise_at = self.clock() + RAISE_RETRY_SECONDS
+            self._raise_problem = f"a miner's share could not be raised: {error}"
+            if not self.ended.is_set():
+                self.problem = self._raise_problem
+            if on_unfunded is not None and isinstance(error, InsufficientFunds):
+                on_unfunded(NotFunded(f"a miner's share of the budget cannot be raised: {error}"))
+        finally:
+            channel.budget.raising = 0
+
+    # ------------------------------------------------------------ closing
+
+    async def _finish(self) -> None:
+        """Close the job, stop its tasks, and leave any remaining step to job recovery."""
+        self.end()
+        try:
+            if self._opened is not None:
+                self.state = "closing"
+                try:
+                    await self._flush()
+                finally:
+                    await self._close_on_chain()
+            elif not self._opening_may_come:
+                self.state = "failed" if self.problem else "closed"
+        finally:
+            for assignment in self.roster.current:
+                assignment.channel.close()
+            self._workload.on_ended(JobClosed(self.end_reason))
+            self.writer.release(self._workload.view)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STOP_SECONDS):
+                    await self.tasks.stop()
+
+    async def _flush(self) -> None:
+        """Wait a limited time until each connected miner has its cancellations and approvals."""
+        assignments = self.roster.current
+        for assignment in assignments:
+            assignment.flush()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HURRIED_FLUSH_SECONDS if self._hurry else FLUSH_SECONDS):
+                while any(each.channel.is_ready and not each.is_settled for each in assignments):
+                    await asyncio.sleep(0.01)
+
+    async def _close_on_chain(self) -> None:
+        seconds = CLOSE_SECONDS + (0 if self._hurry else self.chain.confirmation_wait_seconds)
+        try:
+            async with asyncio.timeout(seconds):
+                await self._send_closing()
+                self.is_closed_on_chain = True
+                await self._read_closed_job()
+        except (JobNotOpened, ChainAccessError, TimeoutError) as error:
+            if self.is_closed_on_chain:
+                return
+            reason = str(error) or f"no node confirmed the transaction within {seconds:g} s"
+            reason += "; your next job or `noria job cancel` closes it"
+            self.problem = self.problem or f"the job could not be closed on chain yet: {reason}"
+            LOGGER.warning("job %s could not be closed on chain yet: %s", self.number, reason)
+
+    async def _send_closing(self) -> None:
+        job = await self._find_job_patiently()
+        if job is None:
+            raise JobNotOpened(self._reverted)
+        if job.state in (JobState.OPEN, JobState.ASSIGNED):
+            await self.chain.close(job.number)
+
+    async def _find_job_patiently(self) -> Job | None:
+        """Repeat `_find_job` while the node does not answer. The caller limits the time."""
+        while True:
+            try:
+                return await self._find_job()
+            except ChainAccessError as error:
+                if error.is_final:
+                    raise
+                await asyncio.sleep(NODE_RETRY_SECONDS)
+
+    async def _read_closed_job(self) -> None:
+        """Make the last snapshot agree with the chain."""
+        job = await self._find_job()
+        if job is not None and job.state is JobState.ENDED:
+            self.state = "closed"
+        elif job is not None and job.state is JobState.CLOSING:
+            await self._read_assignments(job)

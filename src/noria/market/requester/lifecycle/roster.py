@@ -1,0 +1,140 @@
+"""Keep a job's assignments equal to those on chain, and run a session for each."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Generic
+
+from noria.bindings.market.values import ChainAssignment, Job
+from noria.market.requester.assignment.channel import ChannelState, MinerChannel
+from noria.market.requester.assignment.connection import Connection, WorkTransport
+from noria.market.requester.assignment.session import MinerSession
+from noria.market.requester.budget import AssignmentBudget, JobBudget
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.lifecycle.workload import A, Workload
+from noria.market.requester.verification.claim_checks import Claimant
+from noria.primitives.concurrency.background import BackgroundTasks
+
+
+class Roster(Generic[A]):
+    """The assignments of one job. The arguments belong to its `JobLifecycle`.
+
+    A miner keeps its receipts by job number, index and price. So does the roster: if a reorganisation changes
+    one of these or the miner, a new assignment supersedes the old one, which resumes if its branch returns.
+
+    Attributes
+    ----------
+    current
+        The assignments of the chain's branch, by index. The list changes in place.
+    superseded
+        Those of other branches.
+    """
+
+    def __init__(
+        self,
+        workload: Workload[A],
+        chain: JobContract,
+        transport: WorkTransport,
+        config: JobConfig,
+        *,
+        budget: JobBudget,
+        writer: JournalWriter,
+        tasks: BackgroundTasks,
+        clock: Callable[[], float],
+    ) -> None:
+        self.current: list[A] = []
+        self.superseded: list[A] = []
+        self._workload = workload
+        self._chain = chain
+        self._transport = transport
+        self._config = config
+        self._budget = budget
+        self._writer = writer
+        self._tasks = tasks
+        self._clock = clock
+        self._connections: list[Connection] = []
+        self._sessions: dict[MinerChannel, asyncio.Task[None]] = {}
+
+    @property
+    def everyone(self) -> list[A]:
+        """The current assignments, and then the superseded ones."""
+        return [*self.current, *self.superseded]
+
+    @property
+    def pieces(self) -> int:
+        """The number of transferred pieces of large inputs and outputs."""
+        return sum(connection.pieces for connection in self._connections)
+
+    def update(self, job: Job, rows: Sequence[ChainAssignment]) -> list[A]:
+        """Supersede the assignments that the chain lacks, and add and return those that are new."""
+        root = self._config.domain.genesis_root
+        caps = {
+            (Claimant(root, job.number, row.k, row.miner), row.price + job.royalty): row.cap for row in rows
+        }
+        self.supersede([each for each in self.current if _identity(each.channel) not in caps])
+        known = {_identity(each.channel) for each in self.current}
+        added = [self._add(*identity, cap) for identity, cap in caps.items() if identity not in known]
+        self.current.sort(key=lambda each: each.channel.claimant.k)
+        return added
+
+    def supersede(self, assignments: Sequence[A]) -> None:
+        """Set assignments aside. Their receipts no longer count as spent."""
+        for assignment in list(assignments):
+            channel = assignment.channel
+            self.current.remove(assignment)
+            self.superseded.append(assignment)
+            del self._budget.assignments[channel.claimant.k]
+            channel.suspend()
+            if (session := self._sessions.pop(channel, None)) is not None:
+                session.cancel()
+
+    def connect(self, assignment: A) -> None:
+        """Start an assignment's session, unless its miner must get no work."""
+        channel = assignment.channel
+        if objection := self._objection(channel.claimant):
+            channel.exclude(objection)
+            return
+        connection = Connection(self._transport, self._config.protocol, self._clock)
+        self._connections.append(connection)
+        session = MinerSession(assignment, connection, partial(self._chain.contact, channel.claimant.miner))
+        self._sessions[channel] = self._tasks.spawn(self._workload.serve(assignment, session))
+
+    def _add(self, claimant: Claimant, price: int, cap: int) -> A:
+        former = [each for each in self.superseded if _identity(each.channel) == (claimant, price)]
+        if former:
+            (assignment,) = former
+            self.superseded.remove(assignment)
+            assignment.channel.resume()
+            assignment.channel.set_cap(cap)
+        else:
+            channel = MinerChannel(
+                claimant,
+                self._config.terms(claimant.job, self._transport.peer_id),
+                AssignmentBudget(price, cap),
+                on_ban=partial(self._writer.ban, claimant.miner),
+                clock=self._clock,
+            )
+            assignment = self._workload.on_assigned(channel)
+        self._budget.assignments[claimant.k] = assignment.channel.budget
+        self.current.append(assignment)
+        return assignment
+
+    def _objection(self, claimant: Claimant) -> str:
+        named = self._config.plan.named
+        if named and named[claimant.k : claimant.k + 1] != (claimant.miner,):
+            return "the job did not name this miner"
+        if (ban := self._writer.bans().get(claimant.miner)) is not None:
+            return f"it was banned earlier: {ban.reason}"
+        # The journal may have failed to store a ban of this job.
+        for channel in (each.channel for each in self.superseded):
+            if channel.claimant.miner == claimant.miner and channel.state is ChannelState.BANNED:
+                return f"it was banned earlier: {channel.reason}"
+        return ""
+
+
+def _identity(channel: MinerChannel) -> tuple[Claimant, int]:
+    return channel.claimant, channel.budget.price
