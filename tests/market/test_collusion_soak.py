@@ -14,6 +14,7 @@ from noria import Executor
 from noria.market.requester import job as job_module
 from noria.market.requester import scheduler as dispatch
 from noria.market.requester.assignment.state import AssignmentState
+from noria.market.requester.placement import Placement
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.units import AssignmentLink, Replica, ResultKey, UnitState
 from noria.market.requester.verification.agreement import Agreement
@@ -43,9 +44,7 @@ def crowd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Market]:
 
 
 class Unbanned(Scheduler):
-    """A scheduler that draws two miners at random for each unit and never bans one."""
-
-    source = random.Random(11)
+    """A scheduler that never bans a miner."""
 
     def tick(self) -> None:
         """Order no extra replicas, because the test measures the probability for a single unit."""
@@ -54,10 +53,16 @@ class Unbanned(Scheduler):
     def assignment_banned(self, k: int) -> None:
         """Ignore the ban."""
 
-    def _candidates(
+
+class AtRandom(Placement):
+    """Draws two miners at random for each unit."""
+
+    source = random.Random(11)
+
+    def candidates(
         self, state: UnitState, usable: list[AssignmentLink], room: int = 1
     ) -> list[AssignmentLink]:
-        found = super()._candidates(state, usable, room)
+        found = super().candidates(state, usable, room)
         return self.source.sample(found, len(found))
 
 
@@ -90,6 +95,7 @@ def test_detection_rate_with_thirty_percent_dishonest_miners(
     with monkeypatch.context() as patched:
         Watched.caught, Watched.asked = set(), []
         patched.setattr(job_module, "Scheduler", Unbanned)
+        patched.setattr(dispatch, "Placement", AtRandom)
         patched.setattr(dispatch, "ResultVerifier", Watched)
         patched.setattr(AssignmentState, "spare_capacity", lambda self: 0.0)
         with Executor("4 NOR", replicas=replicas, sample=sample, miners=10, progress=False) as executor:

@@ -11,7 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria.market.requester.errors import JobError
-from noria.market.requester.scheduler import SHORT_SECONDS, Scheduler
+from noria.market.requester.placement import SHORT_SECONDS
+from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.timeouts import STUCK_SECONDS
 from noria.market.requester.units import Claim, Replica
 from noria.market.requester.verification.local_execution import LocalExecution

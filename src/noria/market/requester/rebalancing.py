@@ -134,12 +134,14 @@ class Rebalancer:
             for each in assignments
         )
         can_draw = not plan.named and len(assignments) < ASSIGNMENTS_MAX and self._budget.available > 0
-        scheduler.may_exceed_cover = not coming and (self._is_draw_refused or not can_draw)
-        scheduler.has_last_miners = scheduler.may_exceed_cover or not (coming or replaces_refusers)
+        scheduler.placement.may_exceed_cover = not coming and (self._is_draw_refused or not can_draw)
+        scheduler.placement.has_last_miners = scheduler.placement.may_exceed_cover or not (
+            coming or replaces_refusers
+        )
         if not can_draw or self._is_extending or now < self._extend_at or not scheduler.live:
             return
         wanted = plan.miners if len(assignments) >= plan.miners else plan.replicas
-        if working + coming < wanted or (scheduler.wants_cover and not coming):
+        if working + coming < wanted or (scheduler.placement.wants_cover and not coming):
             self._is_extending = True
             self._spawn(self._extend())
         elif not coming and self._wants_growth(now):

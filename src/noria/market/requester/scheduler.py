@@ -13,10 +13,10 @@ import time
 from collections.abc import Callable, Coroutine, Hashable, Iterable
 from typing import Any, Final
 
-from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX
 from noria.market.requester.budget import JobBudget
-from noria.market.requester.errors import NoMachine, UnitRefused, first_of
+from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
+from noria.market.requester.placement import Placement, untried
 from noria.market.requester.reservations import Reservations, UnreservedFunds
 from noria.market.requester.timeouts import StragglerDetector
 from noria.market.requester.unit_table import UnitTable
@@ -34,8 +34,6 @@ FAILURES_MAX: Final = 4
 """Number of failed replicas after which a unit fails."""
 LOOK_AHEAD: Final = 64
 """Maximum number of units with missing replicas to handle in one pass."""
-SHORT_SECONDS: Final = 15.0
-"""How long to wait for enough miners before local runs replace the missing replicas."""
 OVERDUE_SECONDS: Final = 30.0
 """Extra wait before a straggler justifies another draw, or a payment beyond the court's cover."""
 _UNPLACED: Final = object()
@@ -76,16 +74,10 @@ class Scheduler:
     ----------
     assignments
         Assignments by key. The owner adds them.
-    is_substituting
-        Whether a local run has had to replace a missing miner.
+    placement
+        Knows which miners may get a unit.
     busy_since
         Time since which there have always been units that wait for a busy miner; None if none waits.
-    wants_cover
-        Whether a unit has found too few miners below the court's cover since the last tick began.
-    may_exceed_cover
-        Whether such a unit goes to miners at the cover. The owner sets this if no other miner will come.
-    has_last_miners
-        Whether no miner will replace those that refuse files. The owner sets this.
     """
 
     def __init__(
@@ -137,8 +129,7 @@ class Scheduler:
         self._audits, self.reruns = self._verifier.audits, self._verifier.reruns
         self._stragglers = StragglerDetector()
         self._numbers: dict[int, int] = {}
-        self.is_substituting = self.wants_cover = self.may_exceed_cover = self.has_last_miners = False
-        self._short_since: float | None = None
+        self.placement = Placement(self._table, can_run_locally=local_runs is not None)
         self.busy_since: float | None = None
         self._is_filling = False
 
@@ -232,10 +223,7 @@ class Scheduler:
         usable = self._table.usable()
         now = self._clock()
         # The wait starts with the first ready miner, so that a slow draw does not count as a shortage.
-        if not usable or len(usable) >= self.miners_min or not self.live:
-            self._short_since = None
-        elif self._short_since is None:
-            self._short_since = now
+        self.placement.note_shortage(now, is_short=0 < len(usable) < self.miners_min and self.live > 0)
         free = self._undisputed(usable)
         funds = self._reservations.funds()
         self._replace_missing(usable, free, funds)
@@ -248,14 +236,14 @@ class Scheduler:
                 backlog.defer(state, unit.kind)
                 continue
             self._replicate_if_uncovered(state, unit, self._estimates.limit(unit))
-            if self._lacks_miners(now):
-                self._fall_back_to_local_run(state, usable)
-            if self._lacks_takers(state):
+            if self.placement.lacks_miners(now):
+                self.placement.fall_back_to_local_run(state, usable)
+            if self.placement.lacks_takers(state):
                 backlog.defer(state, _UNPLACED)
                 continue
             if not self._order_missing(state, free, funds, at_least=state.required):
                 backlog.add(state, is_next=True)
-                is_busy = len(self._candidates(state, free)) < state.required <= len(usable)
+                is_busy = len(self.placement.candidates(state, free)) < state.required <= len(usable)
                 self.busy_since = (self.busy_since or now) if is_busy else None
                 return
         self.busy_since = None
@@ -280,37 +268,6 @@ class Scheduler:
             return WITH_FILES
         return "" if self._court is None else self._court.objection(fuel_limit, unit.input_bytes)
 
-    def _lacks_takers(self, state: UnitState) -> bool:
-        """Return whether miners refuse a unit's files and too few others are ready.
-
-        If no other miner will come, a local run replaces the missing ones, or the unit fails.
-        """
-        if state.unit is None or state.unit.folder is None:
-            return False
-        folder = state.unit.folder.folder
-        holders = {replica.k for replica in state.live()}
-        others = [each for each in self.assignments.values() if each.k not in holders and not each.is_over]
-        if not (objections := {each.objection(folder) for each in others} - {""}):
-            return False
-        willing = [each for each in others if not each.objection(folder)]
-        if all(each.k in state.tried for each in willing):
-            state.tried = holders.copy()
-        if len(holders) + sum(each.is_usable for each in willing) >= state.required:
-            return False
-        if not self.has_last_miners or len(holders) + len(willing) >= state.required:
-            return True
-        if (holders or willing) and self._local_runs is not None and not state.local_failed:
-            state.required = len(holders) + len(willing)
-            state.wants_local_run = self.is_substituting = True
-            return self._lacks_takers(state)
-        error = UnitRefused(
-            "too few miners take the call's files, and no other can be drawn. A miner was passed over "
-            f"because {first_of(objections)}. Ask its operator to update Noria or to make room, or send "
-            "fewer files"
-        )
-        self._table.fail(state, error)
-        return True
-
     def _undisputed(self, usable: list[AssignmentLink]) -> list[AssignmentLink]:
         return [assignment for assignment in usable if not self.is_in_dispute(assignment.k)]
 
@@ -320,11 +277,11 @@ class Scheduler:
         queue = self._table.under_replicated
         for _ in range(min(len(queue), LOOK_AHEAD)):
             state = queue.popleft()
-            if not state.ended and self._lacks_miners(self._clock()):
-                self._fall_back_to_local_run(state, usable)
+            if not state.ended and self.placement.lacks_miners(self._clock()):
+                self.placement.fall_back_to_local_run(state, usable)
                 self._verifier.verify(state)
             required = state.required
-            if not self._lacks_takers(state) and state.required < required:
+            if not self.placement.lacks_takers(state) and state.required < required:
                 self._verifier.verify(state)
             if _is_over(state):
                 continue
@@ -336,30 +293,9 @@ class Scheduler:
             if not _is_over(state) and state.required > len(state.live()):
                 queue.append(state)
 
-    def _candidates(
-        self, state: UnitState, usable: list[AssignmentLink], room: int = 1
-    ) -> list[AssignmentLink]:
-        untried = _untried(state, usable)
-        if state.unit and state.unit.upload_bytes > RELAYED_BLOB_BYTES_MAX:
-            direct = [assignment for assignment in untried if not assignment.is_relayed]
-            if len(direct) >= max(1, state.required - len(state.live())):
-                untried = direct
-        return [assignment for assignment in untried if assignment.room() >= room]
-
-    def _within_cover(self, state: UnitState, assignments: list[AssignmentLink]) -> list[AssignmentLink]:
-        """Leave out the miners at the court's cover, unless the unit cannot do without them."""
-        within = [assignment for assignment in assignments if not assignment.is_at_cover]
-        if len(within) == len(assignments):
-            return assignments
-        others = sum(not each.is_at_cover for each in self._candidates(state, self._table.usable(), 0))
-        if others >= max(1, state.required - len(state.live())):
-            return within
-        self.wants_cover = True
-        return assignments if self.may_exceed_cover else within
-
     def has_others(self, state: UnitState) -> bool:
         """Return whether a usable assignment has not tried this unit yet."""
-        return bool(_untried(state, self._table.usable()))
+        return bool(untried(state, self._table.usable()))
 
     def _order_missing(
         self, state: UnitState, usable: list[AssignmentLink], funds: UnreservedFunds, *, at_least: int
@@ -367,11 +303,13 @@ class Scheduler:
         """Order a unit's missing replicas; return whether `at_least` were ordered or the unit has ended."""
         missing = state.required - len(state.live())
         if self._audits is not None:
-            everybody = self._within_cover(state, self._candidates(state, self._table.usable(), 0))
+            everybody = self.placement.within_cover(
+                state, self.placement.candidates(state, self._table.usable(), 0)
+            )
             patience = self._stragglers.timeout(others_wait=False)
             allowed = self._audits.narrow(state, everybody, self._clock(), patience)
             usable = [assignment for assignment in allowed if assignment in usable]
-        assignments = self._within_cover(state, self._candidates(state, usable))
+        assignments = self.placement.within_cover(state, self.placement.candidates(state, usable))
         if len(assignments) < min(at_least, missing):
             return False
         assignments.sort(key=lambda each: (not each.is_at_cover, each.spare_capacity()), reverse=True)
@@ -419,20 +357,9 @@ class Scheduler:
         state.tried.add(assignment.k)
         assignment.order(replica)
 
-    def _lacks_miners(self, now: float) -> bool:
-        since = self._short_since
-        return self._local_runs is not None and since is not None and now - since > SHORT_SECONDS
-
-    def _fall_back_to_local_run(self, state: UnitState, usable: list[AssignmentLink]) -> None:
-        """Replace missing replicas with a local run if too few miners are left."""
-        reachable = len(_untried(state, usable)) + len(state.live())
-        if 1 <= reachable < state.required and not state.local_failed:
-            state.required = reachable
-            state.wants_local_run = self.is_substituting = True
-
     def tick(self) -> None:
         """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""
-        self.wants_cover = False
+        self.placement.wants_cover = False
         self._table.backlog.resume(_UNPLACED)
         self._table.backlog.resume_unless(self._probes.must_wait)
         self._reservations.shed_excess()
@@ -451,7 +378,7 @@ class Scheduler:
             if (late := now - min(since, default=now) - limit) <= 0:
                 continue
             willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
-            if chosen := self._within_cover(state, self._candidates(state, willing)):
+            if chosen := self.placement.within_cover(state, self.placement.candidates(state, willing)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
                 assignment = assignment if self._audits is None else self._audits.draw(chosen)
                 if funds.can_pay([assignment], state.need):
@@ -631,14 +558,6 @@ class Scheduler:
         self.assignments[k].ban(reason)
         self.assignment_banned(k)
         self.fill()
-
-
-def _untried(state: UnitState, assignments: list[AssignmentLink]) -> list[AssignmentLink]:
-    """Return the assignments that have not tried a unit and do not refuse its folder."""
-    untried = [assignment for assignment in assignments if assignment.k not in state.tried]
-    if state.unit is None or (source := state.unit.folder) is None:
-        return untried
-    return [assignment for assignment in untried if not assignment.objection(source.folder)]
 
 
 def _is_over(state: UnitState) -> bool:

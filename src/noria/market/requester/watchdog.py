@@ -66,7 +66,7 @@ class Watchdog:
 
     def report_substitution(self) -> None:
         """Warn once if this machine runs units in place of missing miners."""
-        if self._scheduler.is_substituting:
+        if self._scheduler.placement.is_substituting:
             self._report(
                 "substitution",
                 f"fewer than {self._scheduler.miners_min} miners are available, so this machine also runs "

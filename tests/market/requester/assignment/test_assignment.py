@@ -8,8 +8,6 @@ import pytest
 from msgspec.structs import replace
 from noria.market.requester.assignment.channel.state import (
     FUEL_PER_SECOND_MAX,
-    PROGRAM_REUPLOADS,
-    REORDER_SECONDS,
     WORK_SECONDS,
     AssignmentState,
 )
@@ -30,6 +28,7 @@ from noria.market.messages import (
     Welcome,
 )
 from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.orders import PROGRAM_REUPLOADS, REORDER_SECONDS
 from noria.market.requester.assignment.pace import ORDER_UNITS
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
@@ -92,9 +91,9 @@ class Driver:
         return replica
 
     def send(self, *refused: Refused) -> Order:
-        order = self.assignment.next_order(self.assignment.next_replicas())
+        order = self.assignment.orders.next_order(self.assignment.orders.next_replicas())
         assert order is not None
-        self.assignment.on_ordered(order, Ordered(list(refused)))
+        self.assignment.orders.on_ordered(order, Ordered(list(refused)))
         return order
 
     def poll(self, **news: Any) -> Collect:
@@ -136,27 +135,27 @@ def test_an_order_has_the_queued_replicas_and_a_signed_voucher(driver: Driver) -
     assert order.allow is not None
     digest = voucher_digest(DOMAIN, JOB, 0, int(order.allow.total))
     assert signer_of(digest, order.allow.signature) == SESSION.address
-    assert driver.assignment.order_delay() is None
+    assert driver.assignment.orders.order_delay() is None
     assert driver.poll().allow is None
 
 
 def test_large_inputs_are_spread_over_several_orders(driver: Driver) -> None:
     replicas = [driver.add(bytes(INLINE_BYTES_MAX)) for _ in range(40)]
     sent = len(driver.send().units)
-    assert driver.assignment.next_replicas()[0] is replicas[sent]
+    assert driver.assignment.orders.next_replicas()[0] is replicas[sent]
 
 
 def test_a_unit_that_ends_during_an_upload_is_left_out(driver: Driver) -> None:
     assignment = driver.assignment
     _, second, _ = (driver.add(letter * 2_000, shared=True) for letter in (b"a", b"b", b"a"))
-    replicas = assignment.next_replicas()
-    uploads = assignment.missing_blobs(replicas)
+    replicas = assignment.orders.next_replicas()
+    uploads = assignment.orders.missing_blobs(replicas)
     blob, _data = next(uploads)
     second.state.unit = None
     assignment.cancel(second)
-    assignment.on_uploaded(blob)
+    assignment.orders.on_uploaded(blob)
     assert list(uploads) == []
-    order = assignment.next_order(replicas)
+    order = assignment.orders.next_order(replicas)
     assert order is not None
     assert [unit.number for unit in order.units] == [1, 3]
     assert driver.poll().cancel == []
@@ -164,29 +163,29 @@ def test_a_unit_that_ends_during_an_upload_is_left_out(driver: Driver) -> None:
 
 def test_a_replica_cancelled_during_its_order_is_cancelled_at_the_miner(driver: Driver) -> None:
     replica = driver.add()
-    order = driver.assignment.next_order([replica])
+    order = driver.assignment.orders.next_order([replica])
     assert order is not None
     driver.assignment.cancel(replica)
-    driver.assignment.on_ordered(order, Ordered([]))
+    driver.assignment.orders.on_ordered(order, Ordered([]))
     assert driver.poll().cancel == [1]
 
 
 @pytest.mark.parametrize("end", ["cancelled", "finished", "refused", "lost"])
 def test_a_cancellation_during_an_order_always_ends(driver: Driver, end: str) -> None:
     assignment, replica = driver.assignment, driver.add()
-    order = assignment.next_order([replica])
+    order = assignment.orders.next_order([replica])
     assert order is not None
     assignment.cancel(replica)
     if end == "lost":
         assignment.channel.on_welcome(WELCOME)
     else:
-        assignment.on_ordered(order, Ordered([Refused(1, "full")] if end == "refused" else []))
+        assignment.orders.on_ordered(order, Ordered([Refused(1, "full")] if end == "refused" else []))
     driver.poll(
         failures=[Failure(1, "cancelled")] if end == "cancelled" else [],
         results=[result_of(replica)] if end == "finished" else [],
     )
     assert not assignment.is_cancelling
-    assert assignment.order_delay() is None
+    assert assignment.orders.order_delay() is None
     assert assignment.budget.received == (FUEL if end == "finished" else 0)
 
 
@@ -203,8 +202,8 @@ def test_a_confirmed_cancellation_is_not_a_failure(driver: Driver) -> None:
 def test_a_temporary_refusal_is_retried_after_a_delay(driver: Driver, reason: str) -> None:
     replica = driver.add()
     driver.send(Refused(1, reason))
-    assert driver.assignment.order_delay() == REORDER_SECONDS
-    assert driver.assignment.next_replicas() == [replica]
+    assert driver.assignment.orders.order_delay() == REORDER_SECONDS
+    assert driver.assignment.orders.next_replicas() == [replica]
 
 
 @pytest.mark.parametrize(("reason", "refused"), [("too-large", True), ("number-taken", False)])
@@ -219,8 +218,8 @@ def test_the_program_is_uploaded_a_limited_number_of_times() -> None:
     driver = Driver(b"module")
     driver.add()
     for _ in range(1 + PROGRAM_REUPLOADS):
-        assert driver.assignment.missing_module() == b"module"
-        driver.assignment.on_uploaded(PROGRAM)
+        assert driver.assignment.orders.missing_module() == b"module"
+        driver.assignment.orders.on_uploaded(PROGRAM)
         driver.send(Refused(1, "program"))
     assert driver.channel.state == "closed"
     driver.events.assignment_lost.assert_called_once_with(KEY)
@@ -338,7 +337,7 @@ def test_reconnecting_repeats_lost_orders_reveals_and_the_voucher(driver: Driver
     driver.events.assignment_lost.assert_called_once_with(KEY)
     driver.channel.on_welcome(replace(WELCOME, known=[1]))
     driver.events.assignment_back.assert_called_with([kept, lost])
-    assert driver.assignment.next_replicas() == [lost]
+    assert driver.assignment.orders.next_replicas() == [lost]
     poll = driver.poll()
     assert (poll.open, poll.allow) == ([1], voucher)
 
@@ -405,9 +404,9 @@ def test_only_a_small_order_waits_for_more_units(driver: Driver) -> None:
     driver.send()
     for _ in range(ORDER_UNITS - 1):
         driver.add()
-    assert driver.assignment.order_delay()
+    assert driver.assignment.orders.order_delay()
     driver.add()
-    assert driver.assignment.order_delay() == 0
+    assert driver.assignment.orders.order_delay() == 0
 
 
 def test_a_longer_queue_batches_more_messages(driver: Driver) -> None:

@@ -15,7 +15,7 @@ async def exchange_messages(assignment: AssignmentState, session: MinerSession) 
     connection = session.connection
     assignment.check_relay = lambda: connection.is_relayed
     poller = ResultPoller(assignment, connection)
-    loops = [OrderSender(assignment, connection).run, poller.run]
+    loops = [OrderSender(assignment.orders, connection).run, poller.run]
     if (custody := assignment.terms.custody) is not None:
         loops.append(KeySender(assignment, connection, custody).run)
 

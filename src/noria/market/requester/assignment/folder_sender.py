@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.market.messages import FOLDER_REFUSED, NO_ROOM, MalformedWorkMessage, missing_chunks
 from noria.market.requester.assignment.connection import FOLDER_KIND, Connection, MinerRefused, put_blob
-from noria.market.requester.assignment.state import AssignmentState
+from noria.market.requester.assignment.orders import Orders
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.concurrency.background import loop_time, stop_tasks
 from noria.work.files.manifest import Folder
@@ -87,24 +87,24 @@ class ChunkTransfer:
 class FolderSender:
     """Uploads the folders of one assignment, one at a time, and hands the outcome back to it."""
 
-    def __init__(self, assignment: AssignmentState, connection: Connection) -> None:
-        self._assignment = assignment
-        self._transfer = ChunkTransfer(connection, assignment.claimant)
+    def __init__(self, orders: Orders, connection: Connection) -> None:
+        self._orders = orders
+        self._transfer = ChunkTransfer(connection, orders.claimant)
 
     async def send(self, source: FolderSource) -> None:
         """Upload a folder, for as long as a unit waits for it. A failure of the session is raised."""
-        assignment = self._assignment
-        folders = self._assignment.folders
+        orders = self._orders
+        folders = self._orders.folders
         folder = source.folder
         try:
             await self._upload(source)
         except ChunkUnavailable as error:
-            assignment.on_unreadable(source, error)
+            orders.on_unreadable(source, error)
         except MalformedWorkMessage as error:
             folders.refuse(f"it answers uploads wrongly ({error})")
         except MinerRefused as refusal:
             if refusal.name in (NO_ROOM, "busy"):
-                assignment.on_no_room(folder, str(refusal))
+                orders.on_no_room(folder, str(refusal))
             elif refusal.name == FOLDER_REFUSED:
                 folders.on_refused(folder, str(refusal))
             elif refusal.name == "malformed":
@@ -115,16 +115,16 @@ class FolderSender:
             folders.sent_bytes = folders.total_bytes = 0
 
     async def _upload(self, source: FolderSource) -> None:
-        assignment = self._assignment
+        orders = self._orders
         transfer = self._transfer
         folder = source.folder
         # A miner without room has kept the manifest.
-        missing = await transfer.open(folder, asks_first=assignment.folders.lacks_room)
-        assignment.folders.total_bytes, began = sum(missing.values()), loop_time()
+        missing = await transfer.open(folder, asks_first=orders.folders.lacks_room)
+        orders.folders.total_bytes, began = sum(missing.values()), loop_time()
         if await transfer.run(
             missing,
             partial(transfer.put, source),
-            lambda chunk: assignment.on_chunk(folder, missing[chunk]),
-            partial(assignment.needs, folder),
+            lambda chunk: orders.on_chunk(folder, missing[chunk]),
+            partial(orders.needs, folder),
         ):
-            assignment.on_folder_uploaded(folder, loop_time() - began)
+            orders.on_folder_uploaded(folder, loop_time() - began)
