@@ -179,7 +179,7 @@ async def test_a_kept_unit_fails_before_a_small_budget_pays_another_miner_for_it
         for unit in units:
             world.job.add(unit.unit)
         await ended(units)
-        assert world.job.spent == 0
+        assert world.job.view().spent == "0"
     assert isinstance(units[1].error, BudgetSpent)
 
 

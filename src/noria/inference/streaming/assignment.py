@@ -210,6 +210,7 @@ class StreamingAssignment:
         """Apply the answer to a poll, after `on_result` has had its results."""
         collected = answer.collected
         self.channel.on_answer(poll, collected)
+        self.channel.consider_offers(collected)
         for each in answer.partials:
             if (unit := self._find(each.number)) is not None:
                 if unit.order.fuel_bound is None:

@@ -395,6 +395,7 @@ class NativeAssignment:
         self._note = plain_text(answer.note)
         downloads = [result for result in answer.results if self._on_result(result)]
         self.channel.on_answer(poll, answer)
+        self.channel.consider_offers(answer)
         for failure in answer.failures:
             self._on_failure(failure.number, failure.reason, failure.message)
         if any(each is poll for each in self._fresh_polls) and not self.is_cancelling:

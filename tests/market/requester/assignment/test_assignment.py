@@ -6,11 +6,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from msgspec.structs import replace
-from noria.market.requester.assignment.channel.state import (
-    FUEL_PER_SECOND_MAX,
-    WORK_SECONDS,
-    AssignmentState,
-)
 
 from noria.bindings.typed_data import signer_of, voucher_digest
 from noria.market.messages import (
@@ -30,6 +25,11 @@ from noria.market.messages import (
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.orders import PROGRAM_REUPLOADS, REORDER_SECONDS
 from noria.market.requester.assignment.pace import ORDER_UNITS
+from noria.market.requester.assignment.state import (
+    FUEL_PER_SECOND_MAX,
+    WORK_SECONDS,
+    AssignmentState,
+)
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.job_config import JobTerms

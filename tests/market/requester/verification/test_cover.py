@@ -195,7 +195,7 @@ async def test_miners_whose_last_units_lack_a_partner_do_not_wait_for_each_other
             user.submit(1, fuel_limit=FUEL, kind=kind)
         assert [each.view().ordered for each in user.runner.assignments] == [1] * 4
         for assignment in user.runner.assignments[1::2]:
-            assignment.on_refused("closed", "it has stopped")
+            assignment.channel.on_refused("closed", "it has stopped")
         await user.run(0)
     assert user.endings() == {True: 2}
 

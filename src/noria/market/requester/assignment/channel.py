@@ -273,12 +273,15 @@ class MinerChannel:
         )
 
     def on_answer(self, poll: Collect, answer: Collected) -> None:
-        """Note what a poll has delivered, and consider the miner's batches; raise `InvalidClaim`."""
+        """Note what a poll has delivered."""
         self.answered_at = self.clock()
         self._committed = int(answer.committed)
         self._paid = int(answer.paid)
         self.to_acknowledge.difference_update(poll.taken)
         self.receipts.acknowledge(poll.approvals)
+
+    def consider_offers(self, answer: Collected) -> None:
+        """Approve the offered batches whose receipts are verified; raise `InvalidClaim` for a wrong one."""
         for offer in answer.offers:
             if self.receipts.consider(offer):
                 self.has_news.set()

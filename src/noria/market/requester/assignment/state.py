@@ -338,6 +338,7 @@ class AssignmentState:
 
         Returns the results whose outputs the caller must download and pass to `on_output`.
         """
+        self.channel.on_answer(poll, answer)
         self._running = answer.running
         self._queued = answer.queued
         self._held = answer.held
@@ -348,12 +349,12 @@ class AssignmentState:
         downloads = [result for result in results if self._on_result(result)]
         for failure in answer.failures:
             self._on_failure(failure)
-        self.channel.on_answer(poll, answer)
         self._needed = int(answer.needed)
         if self._needed > self.budget.received and self.price:
             self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
         if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
             self.channel.has_news.set()
+        self.channel.consider_offers(answer)
         self._events.fill()
         return downloads
 

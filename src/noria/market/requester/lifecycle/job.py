@@ -125,6 +125,7 @@ class JobLifecycle(Generic[A]):
         self._raise_problem = ""
         self._began_at = clock()
         self._hurry = False
+        self._has_failed = False
         self._running = asyncio.Lock()
 
     @property
@@ -184,6 +185,7 @@ class JobLifecycle(Generic[A]):
 
     def _fail(self, error: Exception) -> None:
         LOGGER.info("job %s failed: %s", self.number, error)
+        self._has_failed = True
         self.problem = str(error)
         self._end(error if isinstance(error, JobError) else JobError(str(error)))
 
@@ -412,7 +414,7 @@ class JobLifecycle(Generic[A]):
                 finally:
                     await self._close_on_chain()
             elif not self._opening_may_come:
-                self.state = "failed" if self.problem else "closed"
+                self.state = "failed" if self._has_failed else "closed"
         finally:
             for assignment in self.roster.current:
                 assignment.channel.close()
@@ -444,7 +446,8 @@ class JobLifecycle(Generic[A]):
                 return
             reason = str(error) or f"no node confirmed the transaction within {seconds:g} s"
             reason += "; your next job or `noria job cancel` closes it"
-            self.problem = self.problem or f"the job could not be closed on chain yet: {reason}"
+            if not self._has_failed:
+                self.problem = f"the job could not be closed on chain yet: {reason}"
             LOGGER.warning("job %s could not be closed on chain yet: %s", self.number, reason)
 
     async def _send_closing(self) -> None:

@@ -4,16 +4,16 @@ import asyncio
 import secrets
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from noria.bindings.market.calls import refund_call
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignments, read_job, read_rules
-from noria.bindings.sending import TransactionSender
+from noria.bindings.sending import TransactionSender, send_transaction
 from noria.client.job.setup import requester_transport
 from noria.inference.models.store import ModelStore
 from noria.inference.streaming.job import StreamingJob
 from noria.inference.streaming.unit_stream import StreamOrder
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.protocol import work_protocol
+from noria.market.requester.errors import MinerLost
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
@@ -79,8 +79,14 @@ class Streaming:
         await self.job.open()
 
     async def call(self):
-        miner = await self.job.choose(FUEL_LIMIT, wait_seconds=WAIT_SECONDS)
-        return await self.job.start(miner, StreamOrder(INPUT, FUEL_LIMIT)).result()
+        while True:
+            miner = await self.job.choose(FUEL_LIMIT, wait_seconds=WAIT_SECONDS)
+            try:
+                return await self.job.start(miner, StreamOrder(INPUT, FUEL_LIMIT)).result()
+            except MinerLost as error:
+                # The order has overtaken the raise of an empty cap. The job's owner repeats such a unit.
+                if "unpaid" not in str(error):
+                    raise
 
     async def close(self):
         await self.job.close()
@@ -169,13 +175,21 @@ class World:
 
     async def call(self):
         """Run a unit, and return its price."""
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with self._in_time():
             result = await self.kind.call()
         assert result.cost > 0
         return result.cost
 
+    @asynccontextmanager
+    async def _in_time(self):
+        try:
+            async with asyncio.timeout(WAIT_SECONDS):
+                yield
+        except TimeoutError:
+            raise AssertionError(f"the job is stuck: {self.view()}") from None
+
     async def until(self, check):
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with self._in_time():
             while not check():
                 await asyncio.sleep(0.01)
 
@@ -192,9 +206,9 @@ class World:
         while self.market.block <= height:
             self.chain.mine()
 
-    def spend(self, amount=0):
+    async def spend(self, amount=0):
         """Use the account's next nonce for a payment, so that a reverted transaction cannot return."""
-        self.market.send(REQUESTER, key_of(STRANGER).address, b"", amount)
+        await send_transaction(self.chain, key_of(REQUESTER), key_of(STRANGER).address, b"", value=amount)
 
     async def include_opening(self):
         await self.chain.send(self.chain.transactions[0])
@@ -213,9 +227,13 @@ class World:
         await self.kind.close()
         job = await read_job(self.chain, number)
         assert job.state is JobState.CLOSING
-        async with asyncio.timeout(WAIT_SECONDS):
+        close_blocks = (await read_rules(self.chain)).close_blocks
+        async with self._in_time():
             while await self.committed(number) < charged:
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(0.1)
+                # A miner without an approval waits some blocks. The last ones are left for the commits.
+                if self.market.block < job.closing_block + close_blocks - len(self.miners):
+                    self.chain.mine()
         view = self.view()
         rows = await read_assignments(self.chain, number)
         assert (view.job, int(view.budget), int(view.free)) == (number, budget, job.free)
@@ -231,8 +249,8 @@ class World:
             await miner.stop()
         assert await self.committed(number) == charged
         balance = await self.contract.balance()
-        self.market.pass_blocks((await read_rules(self.chain)).close_blocks)
-        self.market.request(refund_call(number), sender=STRANGER)
+        self.market.pass_blocks(close_blocks + 1)
+        await JobContract(self.chain, TransactionSender(self.chain, key_of(STRANGER))).refund(number)
         assert await self.contract.balance() - balance == budget - charged
 
     async def committed(self, number=1):

@@ -1,6 +1,6 @@
 """Verified, native and streaming jobs treat money alike when the chain reorganises or a miner leaves.
 
-A test that closes "at once" does so before the job has read the new branch.
+A test that closes "at once" does not wait until the job has read the new branch.
 """
 
 import pytest
@@ -13,8 +13,8 @@ from noria.market.requester.errors import JobError, JobNotOpened
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, key_of
 from tests.inference.streaming.conftest import patience  # noqa: F401
+from tests.market.lifecycle.world import BUDGET, Native, Streaming, Verified, a_world
 from tests.market.miner.conftest import modules, pool  # noqa: F401
-from tests.market.requester.lifecycle.world import BUDGET, Native, Streaming, Verified, a_world
 
 pytestmark = pytest.mark.slow
 
@@ -75,7 +75,7 @@ async def test_a_job_whose_account_can_no_longer_pay_the_opening_ends(world):
     await world.open()
     await world.call()
     world.fork(world.before_opening)
-    world.spend(await world.contract.balance() - BUDGET // 2)
+    await world.spend(await world.contract.balance() - BUDGET // 2)
     balance = await world.contract.balance()
     await world.until(lambda: "Nothing is locked" in world.view().problem)
     with pytest.raises(JobError, match="nothing was paid"):
@@ -98,14 +98,14 @@ async def revert_a_top_up(world):
 async def test_a_reverted_top_up_leaves_the_budget_until_it_returns(world, returns):
     first = await revert_a_top_up(world)
     if not returns:
-        world.spend()
+        await world.spend()
     await world.until(lambda: int(world.view().budget) == BUDGET)
     await world.settle(first + await world.call(), budget=BUDGET + returns * MORE)
 
 
 async def test_closing_at_once_after_a_reverted_top_up(world):
     cost = await revert_a_top_up(world)
-    world.spend()
+    await world.spend()
     await world.settle(cost)
 
 
@@ -166,7 +166,7 @@ async def revert_the_raises(world):
 async def test_a_cap_that_falls_below_the_voucher_is_raised_again(world):
     first, nonce = await revert_the_raises(world)
     while await world.contract.nonce() < nonce:
-        world.spend()
+        await world.spend()
     await world.until(lambda: world.view().head_block == world.market.block)
     await world.settle(first + await world.call())
 
@@ -192,12 +192,9 @@ async def test_a_lost_miner_is_paid_for_its_results_and_another_continues(world)
     await world.until(lambda: world.states()[index] != "ready")
     second = await world.call()
     assert [each.done for each in world.view().places] == [1, 1]
-    await world.miners[index].stop()
     await world.settle(first + second)
 
 
 async def test_closing_at_once_after_losing_a_miner(world):
-    cost, index = await lose_the_working_miner(world)
-    await world.kind.close()
-    await world.miners[index].stop()
+    cost, _ = await lose_the_working_miner(world)
     await world.settle(cost)
