@@ -23,8 +23,8 @@ from noria.market.requester.assignment.connection import (
     WorkTransport,
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
-from noria.market.requester.directed.search import groups, hiring_terms
 from noria.market.requester.errors import NoMiners, plain_text
+from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.network.peers import PeerId
 from noria.primitives.types import Address
 from noria.work.units.ids import ProgramId

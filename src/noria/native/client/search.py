@@ -18,8 +18,8 @@ from noria.market.requester.assignment.connection import (
     WorkTransport,
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
-from noria.market.requester.directed.search import groups, hiring_terms
 from noria.market.requester.errors import NoMachine, plain_text
+from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call
 from noria.primitives.addresses import checksum_address

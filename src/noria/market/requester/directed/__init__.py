@@ -1,1 +1,0 @@
-"""What private jobs with named miners share: streaming jobs and native jobs build on it."""
