@@ -73,7 +73,7 @@ class Watched(ResultVerifier):
     asked: list[list[int]]
 
     def _accept(self, state: UnitState, agreement: Agreement) -> None:
-        type(self).asked.append([replica.k for replica in state.live()])
+        type(self).asked.append([replica.index for replica in state.live()])
         super()._accept(state, agreement)
 
     def compare_late(self, replica: Replica, key: ResultKey, accepted: ResultKey) -> None:
@@ -108,7 +108,7 @@ def test_detection_rate_with_thirty_percent_dishonest_miners(
     assert job is not None
     caught = len(Watched.caught)
     cheaters = {
-        assignment.k
+        assignment.index
         for assignment in assignments
         if assignment.miner in {node.address for node in crowd.network.nodes[-3:]}
     }

@@ -232,8 +232,8 @@ async def test_the_last_lines_name_a_voucher_whose_result_did_not_arrive():
         await world.run(call_of())
     view = world.job.view()
     assert shortfalls(view) == []
-    away = msgspec.structs.replace(view.places[0], earned="0")
-    assert shortfalls(msgspec.structs.replace(view, places=(away,))) == [
+    away = msgspec.structs.replace(view.assignments[0], earned="0")
+    assert shortfalls(msgspec.structs.replace(view, assignments=(away,))) == [
         "miners may charge 0.01 NOR more, for results that did not arrive"
     ]
 
@@ -426,7 +426,7 @@ async def test_different_replicas_are_both_paid_and_nobody_is_banned(journal, tm
     miners = Miner(1, content=b"one"), Miner(2, content=b"two")
     async with native_job(*miners, replicas=2, journal=journal, spool=tmp_path) as world:
         (unit,) = await world.run(call_of())
-        assert {place.state for place in world.job.view().places} == {"ready"}
+        assert {place.state for place in world.job.view().assignments} == {"ready"}
     assert isinstance(unit.error, NoAgreement)
     assert [content_of(result.files) for result in unit.error.results] == [b"one", b"two"]
     assert [miner.side.earned for miner in miners] == [CORE_SECOND] * 2
@@ -503,7 +503,7 @@ async def test_a_wrong_chunk_bans_its_miner_and_never_reaches_the_user(tmp_path)
     liar = Miner(1, cores=2, content=CONTENT, change_chunk=lambda data: data[::-1])
     async with native_job(liar, Miner(2, content=CONTENT), spool=tmp_path) as world:
         result = await world.submit(call_of(), releases=False)[0]
-        assert [place.state for place in world.job.view().places] == ["banned", "ready"]
+        assert [place.state for place in world.job.view().assignments] == ["banned", "ready"]
     assert content_of(result.files) == CONTENT
     assert len(list(tmp_path.iterdir())) == 1
 

@@ -56,7 +56,7 @@ def run(
 
 def view(**changes: object) -> JobView:
     assignment = AssignmentView(
-        k=0,
+        index=0,
         miner=checksum_address(MINER.address),
         price="1000000",
         cap=str(NOR // 4),
@@ -78,7 +78,7 @@ def view(**changes: object) -> JobView:
         "units": 10,
         "done": 3,
         "fuel": 10**11,
-        "places": (assignment,),
+        "assignments": (assignment,),
     }
     return JobView(**values | changes)  # type: ignore[arg-type]
 
@@ -180,7 +180,7 @@ def test_a_job_that_an_earlier_release_has_noted_is_shown(
     [
         (view(state="new", balance=str(NOR), units=0), "send it money"),
         (view(state="assigning", problem="nobody"), "No miner was drawn that asks for at most"),
-        (view(places=()), "raise max_price"),
+        (view(assignments=()), "raise max_price"),
     ],
 )
 def test_the_reason_for_waiting_is_reported(
@@ -254,14 +254,14 @@ def test_an_orphaned_job_is_explained(journal: JobJournal, run: Run) -> None:
 
 
 def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run) -> None:
-    opening = view(state="opening", opened_block=0, places=(), units=1, done=0)
+    opening = view(state="opening", opened_block=0, assignments=(), units=1, done=0)
     row = add(journal, None, "opening", opening)
     journal.note_opening(row, nonce=3, block=9)
     done = run("explain")
     assert done.returncode == 0, done
     assert "it may still come" in done.stdout
     assert "it may still come" in summary(opening)
-    assert "nothing was spent" in summary(view(state="closed", places=(), units=1, done=0))
+    assert "nothing was spent" in summary(view(state="closed", assignments=(), units=1, done=0))
 
 
 @pytest.mark.long

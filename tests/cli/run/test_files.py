@@ -318,8 +318,8 @@ def test_bad_files_are_refused_before_anything_runs(noria, command, words, messa
 
 def test_the_progress_bar_shows_an_upload_while_it_lasts():
     place = view().places[0]
-    uploading = view(places=[msgspec.structs.replace(place, sent_bytes=10**7, upload_bytes=3 * 10**8)])
-    stages = [stage_of(Mock(view=Mock(return_value=each))) for each in (uploading, view(places=[place]))]
+    uploading = view(assignments=[msgspec.structs.replace(place, sent_bytes=10**7, upload_bytes=3 * 10**8)])
+    stages = [stage_of(Mock(view=Mock(return_value=each))) for each in (uploading, view(assignments=[place]))]
     assert stages == ["uploading files: 10 of 300 MB", "1 miner"]
 
 

@@ -162,7 +162,7 @@ async def test_jobs_with_one_number_stay_apart_and_keep_their_keys_secret(web, j
         units=100,
         done=10,
         fuel=2**60 + 1,
-        places=places,
+        assignments=places,
     )
     for title in "abc":
         journal.update(create(journal, title), number=7, state="running", view=msgspec.json.encode(view))

@@ -33,7 +33,9 @@ async def serve(request, tmp_path, tiny_model, honest, monkeypatch):
     """Start a gateway and a miner for each behaviour. Of equally busy miners, the first one is chosen."""
     request.getfixturevalue("patience")
     rank = StreamingAssignment.rank.fget
-    monkeypatch.setattr(StreamingAssignment, "rank", property(lambda self: (*rank(self), self.claimant.k)))
+    monkeypatch.setattr(
+        StreamingAssignment, "rank", property(lambda self: (*rank(self), self.claimant.index))
+    )
     async with AsyncExitStack() as stack:
 
         async def start(*behaviours, model=tiny_model, **options):

@@ -67,11 +67,11 @@ async def test_a_renumbered_job_pays_and_closes_under_its_new_number(world):
 async def test_a_reverted_raise_lowers_the_cap(world):
     await world.miner()
     job, before = await world.job(), head(world)
-    cap = int(job.view().places[0].cap)
+    cap = int(job.view().assignments[0].cap)
     await job.lifecycle.chain.raise_cap(job.number, 0, cap)
     await world.mine_until(lambda: job.view().free == "0")
     fork(world, before)
-    await world.mine_until(lambda: job.view().free == job.view().places[0].cap == str(cap))
+    await world.mine_until(lambda: job.view().free == job.view().assignments[0].cap == str(cap))
     assert (await answered(world, job)).cost == job.spent
 
 

@@ -122,4 +122,4 @@ async def test_a_budget_for_few_requests_stays_free(world, monkeypatch, fuel, ca
     await world.miner()
     job, notes = await world.hire(8 * NOR)
     await job.choose(0, wait_seconds=60)
-    assert (int(job.view().places[0].cap), len(notes)) == (cap, warnings)
+    assert (int(job.view().assignments[0].cap), len(notes)) == (cap, warnings)

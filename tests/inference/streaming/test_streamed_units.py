@@ -311,7 +311,7 @@ async def test_caps_rise_until_the_budget_is_spent(world):
     with pytest.raises(MinerLost, match="used up"):
         await ask(job, miner.address, answer).result()
     assert 80 <= len(answer.tokens) < 200
-    assert job.spent <= budget == int(job.view().places[0].cap)
+    assert job.spent <= budget == int(job.view().assignments[0].cap)
     with pytest.raises(BudgetSpent):
         await job.choose(AnswerUnit(answer).fuel_limit)
 

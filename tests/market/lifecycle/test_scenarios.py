@@ -182,7 +182,7 @@ async def test_closing_at_once_after_a_lower_cap_sends_the_raise_again(world):
 async def lose_the_working_miner(world):
     await world.open(miners=2)
     cost = await world.call()
-    index = [each.done for each in world.view().places].index(1)
+    index = [each.done for each in world.view().assignments].index(1)
     await world.miners[index].transport.close()
     return cost, index
 
@@ -191,7 +191,7 @@ async def test_a_lost_miner_is_paid_for_its_results_and_another_continues(world)
     first, index = await lose_the_working_miner(world)
     await world.until(lambda: world.states()[index] != "ready")
     second = await world.call()
-    assert [each.done for each in world.view().places] == [1, 1]
+    assert [each.done for each in world.view().assignments] == [1, 1]
     await world.settle(first + second)
 
 

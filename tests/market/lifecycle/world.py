@@ -171,7 +171,7 @@ class World:
         return self.kind.job.view()
 
     def states(self):
-        return [each.state for each in self.view().places]
+        return [each.state for each in self.view().assignments]
 
     async def call(self):
         """Run a unit, and return its price."""
@@ -237,7 +237,7 @@ class World:
         view = self.view()
         rows = await read_assignments(self.chain, number)
         assert (view.job, int(view.budget), int(view.free)) == (number, budget, job.free)
-        assert [int(each.cap) for each in view.places] == [row.cap for row in rows]
+        assert [int(each.cap) for each in view.assignments] == [row.cap for row in rows]
         assert int(view.spent) == charged
         assert self.journal.jobs()[0].number == number
         assert self.vouchers

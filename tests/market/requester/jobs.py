@@ -73,7 +73,7 @@ class RunningJob:
         job = self.chain.job_now
         assert sum(row.cap for row in self.chain.rows) + job.free == self.runner.budget.total
         for assignment in self.runner.assignments:
-            row = self.chain.rows[assignment.claimant.k]
+            row = self.chain.rows[assignment.claimant.index]
             assert assignment.budget.allowed <= row.cap
             assert assignment.budget.verified <= assignment.budget.received <= assignment.budget.allowed
 

@@ -365,7 +365,7 @@ async def test_a_miner_that_does_not_take_a_folder_is_replaced_free_of_charge(ma
     faulty = miner(0, **pretend(monkeypatch, fault))
     async with job_of(faulty, miner(1), spare=[miner(2)]) as job:
         right(await ended(job.order(*inputs(3), folder=make())))
-        assert FAULTS[fault] in job.runner.view().places[0].files_problem
+        assert FAULTS[fault] in job.runner.view().assignments[0].files_problem
         assert ("banned" in states(job), job.runner.assignments[0].budget.received) == (False, 0)
     assert len(faulty.uploads) <= UPLOADS_MAX * 8 + folder_sender.IN_FLIGHT_MAX
 

@@ -424,7 +424,7 @@ async def test_a_miner_that_claims_each_unit_s_limit_gets_a_few_units_price() ->
         slow.behaviour.releases = True
         async with asyncio.timeout(10):
             while not all(
-                job.runner.scheduler.is_in_dispute(assignment.k) for assignment in job.runner.assignments
+                job.runner.scheduler.is_in_dispute(assignment.index) for assignment in job.runner.assignments
             ):
                 await asyncio.sleep(0.01)
         calls = list(job.chain.calls)

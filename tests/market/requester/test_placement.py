@@ -51,7 +51,7 @@ async def test_a_long_job_reaches_the_large_machines():
         await user.run(240)
         view = user.runner.view()
     assert user.endings() == {True: 240}
-    done = [each.done for each in view.places]
+    done = [each.done for each in view.assignments]
     assert min(done[8:]) > 2 * max(done[:8])
     # Six draws find a miner, and the job sends none after the refusal.
     assert user.job.chain.calls.count("extend") == 7

@@ -28,7 +28,7 @@ from tests.market.requester.fakes import ROOT, TrackedUnit, TruthfulRuns, key_of
 class FakeAssignment:
     """An assignment that the test drives step by step."""
 
-    k: int
+    index: int
     scheduler: Scheduler
     rooms: int = 4
     is_up: bool = True
@@ -54,7 +54,7 @@ class FakeAssignment:
         return float(self.room())
 
     def order(self, replica: Replica) -> None:
-        assert replica.k == self.k
+        assert replica.index == self.index
         assert self.room() > 0
         self.replicas[replica.number] = replica
 
@@ -98,8 +98,8 @@ class FakeAssignment:
         receipt = Receipt(
             genesis_root=ROOT,
             job=1,
-            k=self.k,
-            miner=key_of(self.k).address,
+            k=self.index,
+            miner=key_of(self.index).address,
             index=replica.number,
             unit_id=replica.state.unit_id,
             output_id=blob_id(output),
@@ -117,7 +117,7 @@ class FakeAssignment:
 
     def lose(self) -> None:
         self.is_up = False
-        self.scheduler.assignment_lost(self.k)
+        self.scheduler.assignment_lost(self.index)
         self.scheduler.fill()
 
     def come_back(self) -> None:
@@ -142,7 +142,7 @@ class Harness:
         )
         self.assignments = [FakeAssignment(k, self.scheduler) for k in range(assignments)]
         for assignment in self.assignments:
-            self.scheduler.assignments[assignment.k] = assignment
+            self.scheduler.assignments[assignment.index] = assignment
         self.wanted: list[TrackedUnit] = []
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -266,11 +266,11 @@ async def test_disputing_miners_are_paused_until_the_local_run_ends() -> None:
     for assignment in (first, second):
         assignment.commit()
     first.release(lie=True)
-    assert not harness.scheduler.is_in_dispute(first.k)
+    assert not harness.scheduler.is_in_dispute(first.index)
     second.release()
-    assert harness.scheduler.is_in_dispute(first.k)
-    assert harness.scheduler.is_in_dispute(second.k)
-    assert not harness.scheduler.is_in_dispute(third.k)
+    assert harness.scheduler.is_in_dispute(first.index)
+    assert harness.scheduler.is_in_dispute(second.index)
+    assert not harness.scheduler.is_in_dispute(third.index)
     harness.add()
     harness.now = STUCK_SECONDS + 1
     harness.scheduler.tick()
@@ -279,7 +279,7 @@ async def test_disputing_miners_are_paused_until_the_local_run_ends() -> None:
     assert first.is_banned
     assert second.replicas
     assert third.replicas
-    assert not any(harness.scheduler.is_in_dispute(assignment.k) for assignment in harness.assignments)
+    assert not any(harness.scheduler.is_in_dispute(assignment.index) for assignment in harness.assignments)
 
 
 async def test_where_miners_decide_each_of_them_can_be_asked() -> None:
@@ -295,7 +295,7 @@ async def test_where_miners_decide_each_of_them_can_be_asked() -> None:
     ]
     for assignment in harness.assignments:
         assignment.release(lie=assignment in liars)
-    assert not any(harness.scheduler.is_in_dispute(assignment.k) for assignment in harness.assignments)
+    assert not any(harness.scheduler.is_in_dispute(assignment.index) for assignment in harness.assignments)
     await harness.run_to_end()
     for wanted in harness.wanted:
         settled: VerifiedResult = wanted.future.result()
@@ -330,7 +330,7 @@ async def test_a_result_that_is_withheld_after_its_commitment_is_ordered_elsewhe
     third.commit()
     third.release()
     settled: VerifiedResult = harness.wanted[0].future.result()
-    assert {signed.receipt.k for signed in settled.replicas} == {first.k, third.k}
+    assert {signed.receipt.k for signed in settled.replicas} == {first.index, third.k}
     assert not second.replicas
 
 

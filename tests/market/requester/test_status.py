@@ -21,7 +21,7 @@ VIEW = JobView(
     done=4,
 )
 READY = AssignmentView(
-    k=0, miner=WHO, price="1000000", cap="1000", state="ready", workers=2, window=9, ordered=2, running=2
+    index=0, miner=WHO, price="1000000", cap="1000", state="ready", workers=2, window=9, ordered=2, running=2
 )
 
 
@@ -30,18 +30,18 @@ def names(view: JobView) -> list[str]:
 
 
 def with_assignments(*assignments: AssignmentView, **changes: object) -> JobView:
-    return msgspec.structs.replace(VIEW, places=assignments, **changes)
+    return msgspec.structs.replace(VIEW, assignments=assignments, **changes)
 
 
 def test_the_miner_that_holds_the_last_unit_is_named() -> None:
-    idle = [msgspec.structs.replace(READY, k=k, ordered=0, running=0) for k in range(3)]
-    view = with_assignments(*idle, msgspec.structs.replace(READY, k=3, ordered=1, running=1), done=9)
+    idle = [msgspec.structs.replace(READY, index=k, ordered=0, running=0) for k in range(3)]
+    view = with_assignments(*idle, msgspec.structs.replace(READY, index=3, ordered=1, running=1), done=9)
     assert names(view) == ["holds-units"]
     assert f"{WHO} (assignment 3) has 1 of the last units: 1 running" in str(explain(view))
 
 
 def test_nothing_holds_a_job_up_that_works() -> None:
-    view = with_assignments(*[msgspec.structs.replace(READY, k=k) for k in range(4)])
+    view = with_assignments(*[msgspec.structs.replace(READY, index=k) for k in range(4)])
     assert names(view) == []
     assert "4 of 10 units done" in str(explain(view))
 

@@ -163,7 +163,7 @@ class StandingJob:
             return False
         if isinstance(error, BudgetSpent):
             # Money stays in the cap of a banned miner. In a new job, any miner can earn half of the budget.
-            price = fuel * max(int(place.price) for place in job.view().places)
+            price = fuel * max(int(each.price) for each in job.view().assignments)
             return job.remaining >= max(2 * price, self._budget * STRANDED_PERCENT_MIN // 100)
         return isinstance(error, NoMiners) and job.remaining > 0
 

@@ -237,12 +237,12 @@ class StreamingJob:
         """Return a snapshot of the job."""
         view = self.lifecycle.view()
         units = sum(each.started for each in self._assignments)
-        done = sum(each.done for each in view.places)
+        done = sum(each.done for each in view.assignments)
         return replace(
             view,
             spent=str(self.spent),
             units=units,
             done=done,
-            stopped=units - done - sum(each.ordered for each in view.places),
-            fuel=sum(each.fuel for each in view.places),
+            stopped=units - done - sum(each.ordered for each in view.assignments),
+            fuel=sum(each.fuel for each in view.assignments),
         )

@@ -55,7 +55,7 @@ class StreamingSession:
             number, order = found
             unit = messages.Unit(number, order.fuel_limit, await self._parts(order.input))
             kind = messages.Order if order.fuel_bound is None else messages.Stream
-            request = kind(claimant.job, claimant.k, [unit], assignment.next_voucher())
+            request = kind(claimant.job, claimant.index, [unit], assignment.next_voucher())
             timeout = unit_stream.SILENT_SECONDS + len(order.input) / UPLOAD_BYTES_PER_SECOND
             answer = await self._connection.ask(
                 request, Ordered, timeout_seconds=min(timeout, messages.WORK_SECONDS)

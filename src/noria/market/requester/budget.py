@@ -203,7 +203,7 @@ class JobBudget:
         """The free amount minus pending raises."""
         return max(0, self.total - sum(each.cap + each.raising for each in self.assignments.values()))
 
-    def plan_raise(self, k: int, due: int, *, others: int) -> int:
+    def plan_raise(self, index: int, due: int, *, others: int) -> int:
         """Return the amount by which to raise a cap now, or 0.
 
         Money cannot move between caps. A raise therefore covers the in-flight units, and adds a reserve only
@@ -211,14 +211,14 @@ class JobBudget:
 
         Parameters
         ----------
-        k
+        index
             Assignment index.
         due
             Total that the miner earns if its in-flight units burn the expected fuel.
         others
             Number of other usable assignments.
         """
-        budget = self.assignments[k]
+        budget = self.assignments[index]
         if budget.is_banned or budget.raising:
             return 0
         in_flight = due - budget.verified
@@ -233,7 +233,7 @@ class JobBudget:
             ahead = max(0, min(ahead, budget.cover - budget.cap - missing))
         return min(missing + ahead, self.available)
 
-    def begin_raise(self, k: int, amount: int) -> None:
+    def begin_raise(self, index: int, amount: int) -> None:
         """Record a pending raise.
 
         Raises
@@ -243,7 +243,7 @@ class JobBudget:
         """
         if amount <= 0 or amount > self.available:
             raise BudgetViolation(f"cannot raise a cap by {amount} wei: {self.free} wei are free")
-        self.assignments[k].raising = amount
+        self.assignments[index].raising = amount
 
     def set_total(self, total: int) -> None:
         """Adopt the budget on chain. After a top-up, the user gets another warning."""

@@ -179,8 +179,8 @@ class JobRunner:
         if (cover := self._config.cover) is not None:
             channel.budget.cover = cover.rules.cover
             channel.budget.court_fuel = cover.rules.fuel_limit_max
-        assignment = AssignmentState(channel, self.scheduler, key=len(self.scheduler.assignments))
-        self.scheduler.assignments[assignment.k] = assignment
+        assignment = AssignmentState(channel, self.scheduler, index=len(self.scheduler.assignments))
+        self.scheduler.assignments[assignment.index] = assignment
         return assignment
 
     async def serve(self, assignment: AssignmentState, session: MinerSession) -> None:

@@ -120,11 +120,11 @@ class JobTerms:
     module: bytes | None = None
     custody: KeyCustody | None = None
 
-    def hello(self, k: int) -> Hello:
-        """Return the signed greeting that starts a session of assignment `k`."""
-        signature = sign_session(self.session_key, self.domain, self.job, k, self.peer)
-        return Hello(VERSION, self.job, k, self.program, self.details, signature)
+    def hello(self, index: int) -> Hello:
+        """Return the signed greeting that starts a session of assignment `index`."""
+        signature = sign_session(self.session_key, self.domain, self.job, index, self.peer)
+        return Hello(VERSION, self.job, index, self.program, self.details, signature)
 
-    def voucher(self, k: int, total: int) -> Allow:
-        """Return the signed voucher that lets the miner of assignment `k` earn `total` wei."""
-        return Allow(str(total), sign_voucher(self.session_key, self.domain, self.job, k, total))
+    def voucher(self, index: int, total: int) -> Allow:
+        """Return the signed voucher that lets the miner of assignment `index` earn `total` wei."""
+        return Allow(str(total), sign_voucher(self.session_key, self.domain, self.job, index, total))

@@ -265,9 +265,9 @@ class JobContract:
         """Draw one more miner, with a cap of `share` wei."""
         await self._sender.send_call(JOB_MARKET, extend_call(number, share))
 
-    async def raise_cap(self, number: int, k: int, amount: int) -> None:
+    async def raise_cap(self, number: int, index: int, amount: int) -> None:
         """Move `amount` wei from the free budget to an assignment's cap."""
-        await self._sender.send_call(JOB_MARKET, raise_cap_call(number, k, amount))
+        await self._sender.send_call(JOB_MARKET, raise_cap_call(number, index, amount))
 
     async def top_up(self, number: int, amount: int) -> None:
         """Add `amount` wei to the free budget."""

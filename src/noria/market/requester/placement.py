@@ -74,14 +74,16 @@ class Placement:
         if state.unit is None or state.unit.folder is None:
             return False
         folder = state.unit.folder.folder
-        holders = {replica.k for replica in state.live()}
+        holders = {replica.index for replica in state.live()}
         others = [
-            each for each in self._table.assignments.values() if each.k not in holders and not each.is_over
+            each
+            for each in self._table.assignments.values()
+            if each.index not in holders and not each.is_over
         ]
         if not (objections := {each.objection(folder) for each in others} - {""}):
             return False
         willing = [each for each in others if not each.objection(folder)]
-        if all(each.k in state.tried for each in willing):
+        if all(each.index in state.tried for each in willing):
             state.tried = holders.copy()
         if len(holders) + sum(each.is_usable for each in willing) >= state.required:
             return False
@@ -114,7 +116,7 @@ class Placement:
 
 def untried(state: UnitState, assignments: list[AssignmentLink]) -> list[AssignmentLink]:
     """Return the assignments that have not tried a unit and do not refuse its folder."""
-    found = [assignment for assignment in assignments if assignment.k not in state.tried]
+    found = [assignment for assignment in assignments if assignment.index not in state.tried]
     if state.unit is None or (source := state.unit.folder) is None:
         return found
     return [assignment for assignment in found if not assignment.objection(source.folder)]

@@ -67,9 +67,11 @@ class Rebalancer:
         working = [assignment for assignment in self._assignments if assignment.is_usable]
         for assignment in working:
             assignment.refresh_voucher()
-            if self._scheduler.is_in_dispute(assignment.k):
+            if self._scheduler.is_in_dispute(assignment.index):
                 continue
-            amount = self._budget.plan_raise(assignment.claimant.k, assignment.due(), others=len(working) - 1)
+            amount = self._budget.plan_raise(
+                assignment.claimant.index, assignment.due(), others=len(working) - 1
+            )
             if amount > 0 and self._lifecycle.may_raise:
                 self._report_cover(assignment.budget, amount)
                 # Caps start small, so without money for fees no further unit could be paid.

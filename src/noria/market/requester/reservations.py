@@ -160,12 +160,12 @@ class Reservations:
         """Return whether the budget covers the estimated price of all in-flight units."""
         return self.funds().free >= 0
 
-    def on_asked(self, k: int, fuel: int) -> None:
+    def on_asked(self, index: int, fuel: int) -> None:
         """Record the fuel that a miner demands payment for next, up to the unit's limit."""
         for state in self._table.active:
             for replica in state.live():
                 if (
-                    replica.k == k
+                    replica.index == index
                     and replica.claim is None
                     and (replica.reveal_requested or not replica.needs_commitment)
                 ):
@@ -201,13 +201,15 @@ class Reservations:
             assert state.unit is not None
             self._estimates.learn(state.unit.kind, reported[0], state.unit.calls)
             self._unaffordable += 1
-            self._give_up(state, [self._table.assignments[replica.k] for replica in replicas], reported[0])
+            self._give_up(
+                state, [self._table.assignments[replica.index] for replica in replicas], reported[0]
+            )
             return
         # Fuel is deterministic, so one report is false. Replace the miners that demand more.
         for replica, fuel in zip(replicas, reported, strict=True):
             if fuel > min(reported) and replica.claim is None:
                 replica.is_dropped = True
-                self._table.assignments[replica.k].cancel(replica)
+                self._table.assignments[replica.index].cancel(replica)
         self._table.request_replica(state)
 
 
@@ -232,12 +234,12 @@ class UnreservedFunds:
         self._left: dict[int, int] = {}
         for assignment in assignments:
             left = assignment.slack()
-            self._left[assignment.k] = max(0, left)
+            self._left[assignment.index] = max(0, left)
             self.free += min(0, left)
 
     def shortfall(self, assignment: AssignmentLink, fuel: int) -> int:
         """Return the wei that an assignment needs from the free budget to pay for `fuel`."""
-        return max(0, fuel * assignment.price - self._left.get(assignment.k, 0))
+        return max(0, fuel * assignment.price - self._left.get(assignment.index, 0))
 
     def can_pay(self, assignments: Sequence[AssignmentLink], fuel: int) -> bool:
         """Return whether all the assignments can be paid for `fuel` each."""
@@ -256,4 +258,6 @@ class UnreservedFunds:
         """Reserve the price of `fuel` for each assignment."""
         for assignment in assignments:
             self.free -= self.shortfall(assignment, fuel)
-            self._left[assignment.k] = max(0, self._left.get(assignment.k, 0) - fuel * assignment.price)
+            self._left[assignment.index] = max(
+                0, self._left.get(assignment.index, 0) - fuel * assignment.price
+            )

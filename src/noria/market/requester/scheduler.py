@@ -73,7 +73,7 @@ class Scheduler:
     Attributes
     ----------
     assignments
-        Assignments by key. The owner adds them.
+        Assignments by index. The owner adds them.
     placement
         Knows which miners may get a unit.
     busy_since
@@ -269,7 +269,7 @@ class Scheduler:
         return "" if self._court is None else self._court.objection(fuel_limit, unit.input_bytes)
 
     def _undisputed(self, usable: list[AssignmentLink]) -> list[AssignmentLink]:
-        return [assignment for assignment in usable if not self.is_in_dispute(assignment.k)]
+        return [assignment for assignment in usable if not self.is_in_dispute(assignment.index)]
 
     def _replace_missing(
         self, usable: list[AssignmentLink], free: list[AssignmentLink], funds: UnreservedFunds
@@ -345,16 +345,16 @@ class Scheduler:
         return True
 
     def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
-        # A miner stores every gap between its numbers, and refuses units once there are too many. A new key
+        # A miner stores every gap between its numbers, and refuses units once there are too many. A new index
         # starts above all others, because after a reorganisation it may stand for an earlier assignment.
-        last = self._numbers.get(assignment.k) or max(self._numbers.values(), default=0)
-        number = self._numbers[assignment.k] = last + 1
+        last = self._numbers.get(assignment.index) or max(self._numbers.values(), default=0)
+        number = self._numbers[assignment.index] = last + 1
         now = self._clock()
         # An audit must look like any other order.
         commits = (state.required if self._audits is None else state.replicas_min) > 1
-        replica = Replica(state, assignment.k, number, now, needs_commitment=commits, waits_since=now)
+        replica = Replica(state, assignment.index, number, now, needs_commitment=commits, waits_since=now)
         state.replicas.append(replica)
-        state.tried.add(assignment.k)
+        state.tried.add(assignment.index)
         assignment.order(replica)
 
     def tick(self) -> None:
@@ -397,7 +397,7 @@ class Scheduler:
             if not replica.is_dropped:
                 self._stragglers.record(self._clock() - replica.ordered_at)
         elif replica.commitment != commitment:
-            self.ban(replica.k, f"it sent two different commitments for unit {replica.number}")
+            self.ban(replica.index, f"it sent two different commitments for unit {replica.number}")
             return
         self._maybe_reveal(replica.state)
 
@@ -413,7 +413,7 @@ class Scheduler:
             if replica.claim is None and not replica.reveal_requested:
                 replica.reveal_requested = True
                 replica.waits_since = self._clock()
-                self.assignments[replica.k].reveal(replica)
+                self.assignments[replica.index].reveal(replica)
 
     def on_claim(self, replica: Replica, claim: Claim) -> None:
         """Record a result that has a valid receipt."""
@@ -453,7 +453,7 @@ class Scheduler:
                     state, UnitRefused(f"no miner accepts the unit: {'; '.join(state.failures[-3:])}")
                 )
                 return
-            state.tried = {other.k for other in state.live()}
+            state.tried = {other.index for other in state.live()}
         if len(state.failures) >= FAILURES_MAX:
             reasons = "; ".join(dict.fromkeys(state.failures))
             self._table.fail(
@@ -467,8 +467,8 @@ class Scheduler:
         state = replica.state
         replica.is_dropped = True
         # A unit with a folder can return often, and must not go to a miner that has failed it each time.
-        failed = set() if state.folder is None else state.tried - {replica.k}
-        state.tried = failed | {other.k for other in state.live()}
+        failed = set() if state.folder is None else state.tried - {replica.index}
+        state.tried = failed | {other.index for other in state.live()}
         self._table.request_replica(state)
 
     def on_chunk(self, replicas: Iterable[Replica], size: int) -> None:
@@ -493,11 +493,11 @@ class Scheduler:
         if len(replica.state.live()) < replica.state.required:
             self._table.fail(replica.state, error)
 
-    def assignment_lost(self, k: int) -> None:
+    def assignment_lost(self, index: int) -> None:
         """Move a lost assignment's unanswered replicas to other miners. The assignment may return."""
         for state in list(self._table.active):
             for replica in state.replicas:
-                if replica.k == k and replica.claim is None and not replica.is_dropped:
+                if replica.index == index and replica.claim is None and not replica.is_dropped:
                     replica.is_dropped = True
                     self._table.request_replica(state)
 
@@ -506,21 +506,21 @@ class Scheduler:
         for replica in replicas:
             state = replica.state
             # The unit may have been reassigned to the same miner; count one result per miner.
-            if not state.ended and all(other.k != replica.k for other in state.live()):
+            if not state.ended and all(other.index != replica.index for other in state.live()):
                 replica.is_dropped = False
                 # `tried` may have been reset meanwhile, and the miner must not get the unit twice.
-                state.tried.add(replica.k)
+                state.tried.add(replica.index)
 
-    def assignment_banned(self, k: int) -> None:
+    def assignment_banned(self, index: int) -> None:
         """Discard a banned assignment's unverified claims, and doubt its returned results."""
         if self.reruns is not None:
-            self.reruns.caught(k)
+            self.reruns.caught(index)
         concerned = [
-            state for state in self._table.active if any(replica.k == k for replica in state.replicas)
+            state for state in self._table.active if any(replica.index == index for replica in state.replicas)
         ]
         for state in concerned:
             for replica in state.replicas:
-                if replica.k == k:
+                if replica.index == index:
                     replica.is_dropped = True
                     replica.claim = None
             # A dispute with the banned miner no longer needs extra votes.
@@ -532,13 +532,13 @@ class Scheduler:
 
     # ------------------------------------------------------------ verification and fuel
 
-    def is_in_dispute(self, k: int) -> bool:
+    def is_in_dispute(self, index: int) -> bool:
         """Return whether an assignment is paused while a local run checks its disputed claim."""
-        return self._table.disputes.awaits_local_run(k)
+        return self._table.disputes.awaits_local_run(index)
 
-    def on_asked(self, k: int, fuel: int) -> None:
+    def on_asked(self, index: int, fuel: int) -> None:
         """Record the fuel that a miner demands payment for before it releases its next result."""
-        self._reservations.on_asked(k, fuel)
+        self._reservations.on_asked(index, fuel)
 
     def is_covered(self) -> bool:
         """Return whether the budget covers the estimated price of all in-flight units."""
@@ -553,10 +553,10 @@ class Scheduler:
         if is_short or self._estimates.learn(unit.kind, outcome.fuel, unit.calls):
             self._on_estimate(unit.kind)
 
-    def ban(self, k: int, reason: str) -> None:
+    def ban(self, index: int, reason: str) -> None:
         """Ban an assignment's miner and reschedule its units."""
-        self.assignments[k].ban(reason)
-        self.assignment_banned(k)
+        self.assignments[index].ban(reason)
+        self.assignment_banned(index)
         self.fill()
 
 

@@ -37,8 +37,8 @@ class AssignmentView(msgspec.Struct, frozen=True):
 
     Attributes
     ----------
-    k
-        Assignment index.
+    index
+        The assignment's index in its job; ``k`` in JSON.
     miner
         The miner's checksummed address.
     price
@@ -72,7 +72,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
         Why the miner gets no files, or no large ones; empty if it gets all.
     """
 
-    k: int
+    index: int = msgspec.field(name="k")
     miner: str
     price: str
     cap: str
@@ -98,6 +98,11 @@ class AssignmentView(msgspec.Struct, frozen=True):
     upload_bytes: int = 0
     lacks_room: bool = False
     files_problem: str = ""
+
+    @property
+    def k(self) -> int:
+        """Another name for `index`."""
+        return self.index
 
 
 class JobView(msgspec.Struct, frozen=True):
@@ -128,8 +133,8 @@ class JobView(msgspec.Struct, frozen=True):
         counted cancelled units as failed.
     fuel
         Total fuel of the verified units.
-    places
-        The job's assignments.
+    assignments
+        The job's assignments; ``places`` in JSON.
     problem
         The latest error, if it persists.
     seconds
@@ -176,7 +181,7 @@ class JobView(msgspec.Struct, frozen=True):
     failed: int = 0
     waiting: int = 0
     fuel: int = 0
-    places: tuple[AssignmentView, ...] = ()
+    assignments: tuple[AssignmentView, ...] = msgspec.field(default=(), name="places")
     problem: str = ""
     seconds: float = 0.0
     stopped: int = 0
@@ -194,6 +199,11 @@ class JobView(msgspec.Struct, frozen=True):
     assign_blocks: int = 0
     replicated: int = 0
     is_native: bool = False
+
+    @property
+    def places(self) -> tuple[AssignmentView, ...]:
+        """Another name for `assignments`."""
+        return self.assignments
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,10 +252,10 @@ def progress_note(view: JobView) -> str:
         return "opening the job"
     if view.state == "assigning":
         return "drawing miners"
-    if (total := sum(assignment.upload_bytes for assignment in view.places)) >= SHOWN_UPLOAD_BYTES:
-        return f"uploading files: {_megabytes(sum(each.sent_bytes for each in view.places), total)}"
+    if (total := sum(assignment.upload_bytes for assignment in view.assignments)) >= SHOWN_UPLOAD_BYTES:
+        return f"uploading files: {_megabytes(sum(each.sent_bytes for each in view.assignments), total)}"
     if view.state == "running" and not view.done:
-        notes = {assignment.note for assignment in view.places if assignment.note}
+        notes = {assignment.note for assignment in view.assignments if assignment.note}
         return notes.pop() if notes else "waiting for the first result"
     return ""
 
@@ -256,13 +266,13 @@ def closing_lines(view: JobView) -> list[str]:
         return []
     if view.job is None and view.state == "opening":
         return [OPENING_MAY_COME]
-    miners = sum(assignment.done > 0 for assignment in view.places)
+    miners = sum(assignment.done > 0 for assignment in view.assignments)
     spent = short_amount(int(view.spent))
     budget = short_amount(int(view.budget))
     line = (
         f"job {view.job}: {view.done:,} units by {miners} miners in {view.seconds:.1f} s, {spent} of {budget}"
     )
-    banned = [assignment for assignment in view.places if assignment.state == "banned"]
+    banned = [assignment for assignment in view.assignments if assignment.state == "banned"]
     return [
         line,
         *confidentiality(view.confidential),
@@ -276,7 +286,7 @@ def closing_lines(view: JobView) -> list[str]:
 def shortfalls(view: JobView) -> list[str]:
     """Return a line for each way in which fewer miners worked on a job, or answered, than it asked for."""
     lines = []
-    reached = sum(assignment.workers > 0 for assignment in view.places)
+    reached = sum(assignment.workers > 0 for assignment in view.assignments)
     if view.done and reached < view.miners:
         lines.append(f"only {reached} of the {view.miners} requested miners took part")
     if view.substituted:
@@ -284,7 +294,7 @@ def shortfalls(view: JobView) -> list[str]:
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
             f"{view.replicas} miners ran them"
         )
-    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.places)
+    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.assignments)
     if view.is_native and view.state == "closing" and unanswered:
         lines.append(f"miners may charge {_money(str(unanswered))} more, for results that did not arrive")
     return lines
@@ -404,23 +414,25 @@ def _before_assigned(view: JobView) -> Reason:
 
 
 def _while_running(view: JobView) -> Iterator[Reason]:
-    ready = [assignment for assignment in view.places if assignment.state == "ready"]
-    if not view.places:
+    ready = [assignment for assignment in view.assignments if assignment.state == "ready"]
+    if not view.assignments:
         yield Reason(
             "no-miner",
             f"No miner asks for at most {_price(view.max_price)}: raise max_price (`noria price` shows "
             "what miners ask).",
         )
-    elif len(view.places) < view.miners and not view.is_directed:
+    elif len(view.assignments) < view.miners and not view.is_directed:
         yield Reason(
             "fewer-miners",
-            f"{len(view.places)} of {view.miners} miners were drawn: no other is available for at most "
+            f"{len(view.assignments)} of {view.miners} miners were drawn: no other is available for at most "
             f"{_price(view.max_price)}.",
         )
-    if view.places and len(ready) < view.replicas:
-        message = f"{len(ready)} of {len(view.places)} miners are ready, but each unit needs {view.replicas}."
+    if view.assignments and len(ready) < view.replicas:
+        message = (
+            f"{len(ready)} of {len(view.assignments)} miners are ready, but each unit needs {view.replicas}."
+        )
         yield Reason("too-few-miners", message)
-    for assignment in view.places:
+    for assignment in view.assignments:
         yield from _of_assignment(view, assignment)
     if int(view.free) == 0 and ready and all(map(_is_at_cap, ready)):
         message = f"The budget of {_money(view.budget)} is used up: add to it with executor.top_up(…)."
@@ -437,15 +449,15 @@ def _while_running(view: JobView) -> Iterator[Reason]:
 
 def _last_units(view: JobView) -> list[Reason]:
     """Name the miners that hold the last units, once too few are left to keep every miner busy."""
-    if view.waiting or view.units - view.done - view.failed - view.stopped > len(view.places):
+    if view.waiting or view.units - view.done - view.failed - view.stopped > len(view.assignments):
         return []
     return [
         Reason(
             "holds-units",
-            f"Miner {each.miner} (assignment {each.k}) has {each.ordered} of the last units: {each.running} "
-            f"running, {each.queued} queued, {each.held} waiting for payment.",
+            f"Miner {each.miner} (assignment {each.index}) has {each.ordered} of the last units: "
+            f"{each.running} running, {each.queued} queued, {each.held} waiting for payment.",
         )
-        for each in view.places
+        for each in view.assignments
         if each.ordered
     ]
 
@@ -455,7 +467,7 @@ def _is_at_cap(assignment: AssignmentView) -> bool:
 
 
 def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason]:
-    miner = f"Miner {assignment.miner} (assignment {assignment.k})"
+    miner = f"Miner {assignment.miner} (assignment {assignment.index})"
     if assignment.state in _NOT_READY:
         name, words = _NOT_READY[assignment.state]
         if view.is_native:

@@ -146,13 +146,13 @@ class UnitTable:
                 self.accept_replica(replica)
             elif replica.claim is None and not replica.is_verified:
                 replica.is_dropped = True
-                self.assignments[replica.k].cancel(replica)
+                self.assignments[replica.index].cancel(replica)
 
     def pay(self, replica: Replica) -> None:
         """Let a replica's claim count towards vouchers and approvals, once."""
         if not replica.is_verified:
             replica.is_verified = True
-            self.assignments[replica.k].verified(replica)
+            self.assignments[replica.index].verified(replica)
 
     def accept_replica(self, replica: Replica) -> None:
         """Mark a replica's claim as verified."""

@@ -235,8 +235,8 @@ class Replica:
     ----------
     state
         The unit's state, shared by all its replicas.
-    k
-        The assignment's key in the scheduler.
+    index
+        The assignment's index in the scheduler.
     number
         Identifies the replica in messages.
     ordered_at
@@ -264,7 +264,7 @@ class Replica:
     """
 
     state: UnitState
-    k: int
+    index: int
     number: int
     ordered_at: float
     needs_commitment: bool
@@ -379,8 +379,8 @@ class AssignmentLink(Protocol):
     """The scheduler's interface to an assignment."""
 
     @property
-    def k(self) -> int:
-        """The assignment's key in the scheduler."""
+    def index(self) -> int:
+        """The assignment's index in the scheduler."""
         ...
 
     @property
@@ -390,7 +390,7 @@ class AssignmentLink(Protocol):
 
     @property
     def is_over(self) -> bool:
-        """Whether the assignment will never accept units again."""
+        """Whether the assignment is closed or banned."""
         ...
 
     @property
@@ -497,22 +497,22 @@ class AssignmentEvents(Protocol):
     def on_unreadable(self, replica: Replica, error: ChunkUnavailable) -> None:
         """Record that this machine can no longer read a file that a replica's miner lacks."""
 
-    def on_asked(self, k: int, fuel: int) -> None:
+    def on_asked(self, index: int, fuel: int) -> None:
         """Record the fuel that the miner demands payment for before it releases its next result."""
 
-    def assignment_lost(self, k: int) -> None:
+    def assignment_lost(self, index: int) -> None:
         """Move the assignment's unanswered replicas to other miners."""
 
     def assignment_back(self, replicas: list[Replica]) -> None:
         """Count the replicas of a reconnected assignment again."""
 
-    def assignment_banned(self, k: int) -> None:
+    def assignment_banned(self, index: int) -> None:
         """Discard the assignment's unverified claims."""
 
     def fill(self) -> None:
         """Order as many replicas as capacity and budget allow."""
 
-    def is_in_dispute(self, k: int) -> bool:
+    def is_in_dispute(self, index: int) -> bool:
         """Return whether a local run is checking a disputed claim of the assignment."""
 
     def is_covered(self) -> bool:

@@ -97,7 +97,7 @@ class Watchdog:
         if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):
             return
         # Once a miner has answered, an outage is probably temporary and the full patience applies.
-        if not any(each.workers or each.state == "greeting" for each in self._view().places):
+        if not any(each.workers or each.state == "greeting" for each in self._view().assignments):
             self._scheduler.fail_all(
                 MinersUnreachable(
                     f"no miner of the job can be reached: {first_of(reasons)}. Check that the "

@@ -476,7 +476,7 @@ class NativeJob:
         return msgspec.structs.replace(
             view,
             is_native=True,
-            fuel=sum(each.fuel for each in view.places),
+            fuel=sum(each.fuel for each in view.assignments),
             units=counts.units,
             done=counts.done,
             failed=counts.failed,

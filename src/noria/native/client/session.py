@@ -76,7 +76,7 @@ class NativeSession:
         work = attempt.unit.work
         number = attempt.number
         unit = Unit(number, work.fuel_limit, [part.message() for part in work.parts], folder=work.folder_id)
-        order = Order(self._claimant.job, self._claimant.k, [unit], assignment.next_voucher())
+        order = Order(self._claimant.job, self._claimant.index, [unit], assignment.next_voucher())
         attempt.is_sent = True
         answer = await self._connection.ask(order, Ordered, timeout_seconds=CHUNK_SECONDS)
         if attempt.number != number or attempt.is_released or not attempt.is_sent:
@@ -144,7 +144,7 @@ class NativeSession:
         await self._down.run(missing, fetch, count, lambda: not attempt.is_cancelled)
 
     async def _fetch(self, number: int, files: FolderSource, chunk: BlobId) -> None:
-        request = Read(self._claimant.job, self._claimant.k, number, 0, chunk)
+        request = Read(self._claimant.job, self._claimant.index, number, 0, chunk)
         data = (await self._connection.ask(request, Piece, timeout_seconds=CHUNK_SECONDS)).data
         if len(data) != files.folder.chunks[chunk] or blob_id(data) != chunk:
             raise InvalidClaim(f"a file of unit {number} does not match its receipt")

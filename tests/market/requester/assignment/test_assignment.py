@@ -74,7 +74,7 @@ class Driver:
             on_ban=self.bans.append,
             clock=lambda: self.now,
         )
-        self.assignment = AssignmentState(self.channel, self.events, key=KEY)
+        self.assignment = AssignmentState(self.channel, self.events, index=KEY)
         self.channel.on_welcome(WELCOME)
         self.channel.has_orders.clear()
         self.channel.has_news.clear()

@@ -90,7 +90,7 @@ class User:
         return found
 
     def banned(self):
-        return [each.k for each in self.runner.assignments if each.channel.state == "banned"]
+        return [each.index for each in self.runner.assignments if each.channel.state == "banned"]
 
 
 @asynccontextmanager
@@ -139,7 +139,7 @@ async def test_audits_are_drawn_after_the_receipt_and_look_like_other_units(monk
     async with audited(miners, journal=journal) as user:
         user.submit(400)
         await asyncio.sleep(1)
-        assert all(each.held for each in user.runner.view().places)
+        assert all(each.held for each in user.runner.view().assignments)
         assert dice.throws == 0
         for miner in miners:
             miner.behaviour.releases = True
@@ -178,7 +178,7 @@ async def test_a_caught_liar_leaves_no_wrong_result(monkeypatch, journal, when, 
 async def test_closing_waits_for_the_reruns_after_a_lie_in_the_last_units(dice):
     async with audited(four(lying(lambda _: dice.period))) as user:
         await user.run(60)
-        earlier = user.runner.view().places[0].done
+        earlier = user.runner.view().assignments[0].done
         dice.period = 1
         user.submit(8)
         await user.runner.close()
@@ -257,7 +257,7 @@ async def test_an_honest_straggler_is_not_banned_for_a_faster_lie(dice, journal,
             monkeypatch.setattr(assignment, "cancel", lambda _: None)
         user.submit(1)
         await asyncio.sleep(0.5)
-        [slow] = [each.k for each in user.runner.view().places if each.ordered]
+        [slow] = [each.index for each in user.runner.view().assignments if each.ordered]
         for miner in miners:
             miner.behaviour = Behaviour(lie=flip_a_bit)
         await user.run(0)

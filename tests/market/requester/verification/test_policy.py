@@ -81,7 +81,7 @@ def test_choices_that_make_no_sense() -> None:
 class SimulatedAssignment:
     """An assignment that answers immediately, without a connection or signatures."""
 
-    k: int
+    index: int
     is_liar: bool
     scheduler: Scheduler
     is_banned: bool = False
@@ -114,8 +114,8 @@ class SimulatedAssignment:
         receipt = Receipt(
             genesis_root=ROOT,
             job=1,
-            k=self.k,
-            miner=key_of(self.k).address,
+            k=self.index,
+            miner=key_of(self.index).address,
             index=replica.number,
             unit_id=unit.unit_id,
             output_id=blob_id(output),

@@ -144,7 +144,7 @@ class MinerChannel:
     def view(self) -> AssignmentView:
         """Return a snapshot."""
         return AssignmentView(
-            k=self.claimant.k,
+            index=self.claimant.index,
             miner=checksum_address(self.claimant.miner),
             price=str(self.budget.price),
             cap=str(self.budget.cap),
@@ -210,8 +210,10 @@ class MinerChannel:
         if self.state is ChannelState.BANNED:
             return
         miner = checksum_address(self.claimant.miner)
-        k = self.claimant.k
-        LOGGER.warning("miner %s, assignment %s of job %s, is banned: %s", miner, k, self.terms.job, reason)
+        index = self.claimant.index
+        LOGGER.warning(
+            "miner %s, assignment %s of job %s, is banned: %s", miner, index, self.terms.job, reason
+        )
         self.budget.is_banned = True
         self._enter(ChannelState.BANNED, reason)
         self._assignment.on_down(f"it is banned: {reason}")
@@ -256,7 +258,7 @@ class MinerChannel:
         if not self.has_voucher:
             return None
         self.sent_total = min(self.budget.allowed, self.budget.cap)
-        return self.terms.voucher(self.claimant.k, self.sent_total)
+        return self.terms.voucher(self.claimant.index, self.sent_total)
 
     # ------------------------------------------------------------ polls and receipts
 
@@ -265,7 +267,7 @@ class MinerChannel:
         approvals = [] if self.budget.is_banned else self.receipts.approvals()
         return kind(
             self.terms.job,
-            self.claimant.k,
+            self.claimant.index,
             APPROVAL_WAIT_MILLISECONDS if approvals else wait_milliseconds,
             taken=sorted(self.to_acknowledge)[:UNIT_NUMBERS_MAX],
             approvals=approvals,

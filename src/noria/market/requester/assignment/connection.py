@@ -265,7 +265,9 @@ async def put_blob(
     """
     piece = b"" if asks_first else data[:PIECE_BYTES_MAX]
     answer = await connection.ask(
-        Put(claimant.job, claimant.k, blob, kind, len(data), 0, piece), Stored, timeout_seconds=piece_seconds
+        Put(claimant.job, claimant.index, blob, kind, len(data), 0, piece),
+        Stored,
+        timeout_seconds=piece_seconds,
     )
     pieces = 0
     while not answer.complete:
@@ -275,7 +277,7 @@ async def put_blob(
         pieces += 1
         piece = data[have : have + PIECE_BYTES_MAX]
         answer = await connection.ask(
-            Put(claimant.job, claimant.k, blob, kind, len(data), have, piece),
+            Put(claimant.job, claimant.index, blob, kind, len(data), have, piece),
             Stored,
             timeout_seconds=piece_seconds,
         )
@@ -295,7 +297,9 @@ async def fetch_output(
     output = bytearray()
     while len(output) < result.output_bytes:
         piece = await connection.ask(
-            Read(claimant.job, claimant.k, result.number, len(output)), Piece, timeout_seconds=piece_seconds
+            Read(claimant.job, claimant.index, result.number, len(output)),
+            Piece,
+            timeout_seconds=piece_seconds,
         )
         if not piece.data or len(output) + len(piece.data) > result.output_bytes:
             raise InvalidClaim(f"the output of unit {result.number} does not have the announced length")

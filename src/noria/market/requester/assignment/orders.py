@@ -175,7 +175,9 @@ class Orders:
                 replica.sent_at = self._clock()
         self._replicas.ordering = {unit.number for unit in units}
         return (
-            Order(self.terms.job, self.claimant.k, units, self._assignment.next_voucher()) if units else None
+            Order(self.terms.job, self.claimant.index, units, self._assignment.next_voucher())
+            if units
+            else None
         )
 
     def on_ordered(self, order: Order, answer: Ordered) -> None:

@@ -120,7 +120,7 @@ class ReceiptLedger:
             found.append(receipt)
         batch = check_offer(offer, found)
         signature = sign_approval(
-            self._key, self._domain, self._claimant.job, self._claimant.k, batch.commitment
+            self._key, self._domain, self._claimant.job, self._claimant.index, batch.commitment
         )
         self._signed[root] = Approval(root, signature)
         self._unacknowledged[root] = None

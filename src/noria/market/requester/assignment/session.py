@@ -42,7 +42,7 @@ class MinerSession:
                 if (contact := await self.find_miner()) is None:
                     raise NotReachable("the miner is no longer registered")
                 await connection.connect(contact)
-                hello = channel.terms.hello(channel.claimant.k)
+                hello = channel.terms.hello(channel.claimant.index)
                 channel.on_welcome(await connection.ask(hello, Welcome, timeout_seconds=ANSWER_SECONDS))
                 backoff.reset()
                 await exchange()

@@ -54,8 +54,9 @@ class AssignmentState:
         The miner's connection state, receipts and vouchers.
     events
         The scheduler, which receives commitments, claims and failures.
-    key
-        Identifies the assignment in the scheduler. Equals its index, except after a reorganisation.
+    index
+        Its index in the scheduler, which is never used twice. After a reorganisation, it can differ from
+        `claimant.index`, which the chain and the miner know.
 
     Attributes
     ----------
@@ -71,14 +72,14 @@ class AssignmentState:
         The folders that the miner has, lacks or refuses.
     """
 
-    def __init__(self, channel: MinerChannel, events: AssignmentEvents, *, key: int) -> None:
+    def __init__(self, channel: MinerChannel, events: AssignmentEvents, *, index: int) -> None:
         # Other miners or local runs can replace a miner that has stopped mining.
         channel.attach(self, (*FINAL_REFUSALS, "not-mining"))
         self.channel = channel
         self.claimant = channel.claimant
         self.terms = channel.terms
         self.budget = channel.budget
-        self.k = key
+        self.index = index
         self.price = channel.budget.price
         self.retirement = ""
         self.lacks_program = False
@@ -256,13 +257,13 @@ class AssignmentState:
             case ChannelState.ATTESTING:
                 self.needs_key.set()
             case ChannelState.SILENT | ChannelState.UNREACHABLE | ChannelState.CLOSED if self._replicas.all:
-                self._events.assignment_lost(self.k)
+                self._events.assignment_lost(self.index)
                 self._events.fill()
 
     def on_invalid_claim(self, reason: str) -> None:
         """Ban the miner and reschedule its units."""
         self.ban(reason)
-        self._events.assignment_banned(self.k)
+        self._events.assignment_banned(self.index)
         self._events.fill()
 
     # ------------------------------------------------------------ the key of a confidential job
@@ -351,7 +352,7 @@ class AssignmentState:
             self._on_failure(failure)
         self._needed = int(answer.needed)
         if self._needed > self.budget.received and self.price:
-            self._events.on_asked(self.k, (self._needed - self.budget.received) // self.price)
+            self._events.on_asked(self.index, (self._needed - self.budget.received) // self.price)
         if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
             self.channel.has_news.set()
         self.channel.consider_offers(answer)
@@ -435,7 +436,7 @@ class AssignmentState:
 
     def _target_total(self) -> int:
         """Return the total that the miner should be able to charge, ignoring the cap."""
-        if self._events.is_in_dispute(self.k):
+        if self._events.is_in_dispute(self.index):
             return self.budget.allowed
         # If money is short, do not buy one replica of a unit whose other replicas may be unaffordable.
         is_covered = self._needed <= self.budget.allowed or self._events.is_covered()

@@ -64,7 +64,7 @@ class KeySender:
         attestation = await self._connection.ask(Attest(), Attestation, timeout_seconds=ANSWER_SECONDS)
         if self._unconfirmed is None or self._unconfirmed[0] != attestation:
             self._unconfirmed = attestation, await self._custody.wrap(claimant, attestation)
-        upload = key_upload(claimant.job, claimant.k, self._unconfirmed[1])
+        upload = key_upload(claimant.job, claimant.index, self._unconfirmed[1])
         await self._connection.ask(upload, Stored, timeout_seconds=ANSWER_SECONDS)
         self._unconfirmed = None
         self._assignment.on_key_delivered()

@@ -151,7 +151,7 @@ class JobLifecycle(Generic[A]):
             opened_block=0 if self._opened is None else self._opened.block,
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
-            places=tuple(assignment.view() for assignment in self.roster.current),
+            assignments=tuple(assignment.view() for assignment in self.roster.current),
             problem=self.problem,
             seconds=round(self.clock() - self._began_at, 1),
         )
@@ -381,7 +381,7 @@ class JobLifecycle(Generic[A]):
 
         `on_unfunded` is called if the account cannot pay the transaction's fee.
         """
-        self.budget.begin_raise(channel.claimant.k, amount)
+        self.budget.begin_raise(channel.claimant.index, amount)
         self.tasks.spawn(self._raise_cap(channel, amount, on_unfunded))
 
     async def _raise_cap(
@@ -389,7 +389,7 @@ class JobLifecycle(Generic[A]):
     ) -> None:
         cap = channel.budget.cap + amount
         try:
-            await self.chain.raise_cap(channel.claimant.job, channel.claimant.k, amount)
+            await self.chain.raise_cap(channel.claimant.job, channel.claimant.index, amount)
             channel.set_cap(cap)
         except ChainAccessError as error:
             self._raise_at = self.clock() + RAISE_RETRY_SECONDS

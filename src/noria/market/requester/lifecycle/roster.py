@@ -78,7 +78,7 @@ class Roster(Generic[A]):
         self.supersede([each for each in self.current if _identity(each.channel) not in caps])
         known = {_identity(each.channel) for each in self.current}
         added = [self._add(*identity, cap) for identity, cap in caps.items() if identity not in known]
-        self.current.sort(key=lambda each: each.channel.claimant.k)
+        self.current.sort(key=lambda each: each.channel.claimant.index)
         return added
 
     def supersede(self, assignments: Sequence[A]) -> None:
@@ -87,7 +87,7 @@ class Roster(Generic[A]):
             channel = assignment.channel
             self.current.remove(assignment)
             self.superseded.append(assignment)
-            del self._budget.assignments[channel.claimant.k]
+            del self._budget.assignments[channel.claimant.index]
             channel.suspend()
             if (session := self._sessions.pop(channel, None)) is not None:
                 session.cancel()
@@ -119,13 +119,13 @@ class Roster(Generic[A]):
                 clock=self._clock,
             )
             assignment = self._workload.on_assigned(channel)
-        self._budget.assignments[claimant.k] = assignment.channel.budget
+        self._budget.assignments[claimant.index] = assignment.channel.budget
         self.current.append(assignment)
         return assignment
 
     def _objection(self, claimant: Claimant) -> str:
         named = self._config.plan.named
-        if named and named[claimant.k : claimant.k + 1] != (claimant.miner,):
+        if named and named[claimant.index : claimant.index + 1] != (claimant.miner,):
             return "the job did not name this miner"
         if (ban := self._writer.bans().get(claimant.miner)) is not None:
             return f"it was banned earlier: {ban.reason}"

@@ -85,15 +85,15 @@ class Disputes:
         else:
             self._states.pop(state, None)
 
-    def awaits_local_run(self, k: int) -> bool:
-        """Return whether a local run is checking a disputed claim of assignment `k`.
+    def awaits_local_run(self, index: int) -> bool:
+        """Return whether a local run is checking a disputed claim of assignment `index`.
 
         Disputes that other miners decide do not count. Pausing the assignment for those could deadlock,
         because another dispute may need its vote.
         """
         return any(
             state.local_running
-            and any(replica.k == k and replica.claim is not None for replica in state.replicas)
+            and any(replica.index == index and replica.claim is not None for replica in state.replicas)
             for state in self._states
         )
 

@@ -47,8 +47,8 @@ class Audits:
             # A false failure would push later units beyond the fuel limit that the court accepts.
             is_certain = is_contradicted or replica.signed.receipt.status is not Status.OK
             # Pending audits count too: if one fails, all of the miner's results run again anyway.
-            pending = sum(each.audited.k == replica.k for each in self._pending.values())
-            probability = audit_probability(self._share, self._confirmed[replica.k] + pending)
+            pending = sum(each.audited.index == replica.index for each in self._pending.values())
+            probability = audit_probability(self._share, self._confirmed[replica.index] + pending)
             if not is_certain and self._random.random() >= probability:
                 return False
             self._pending[state] = _Audit(replica)
@@ -65,15 +65,15 @@ class Audits:
         """
         if state.unit is not None and state.unit.former:
             # A miner that confirmed the liar's result would only repeat itself.
-            others = [each for each in candidates if each.k not in state.unit.former]
+            others = [each for each in candidates if each.index not in state.unit.former]
             candidates = others if len(others) >= max(1, state.required - len(state.live())) else candidates
         audit = self._pending.get(state)
         if audit is None or not candidates:
             return list(candidates)
-        if now - audit.drawn_at > patience or all(each.k != audit.auditor for each in candidates):
-            audit.auditor = self.draw(candidates).k
+        if now - audit.drawn_at > patience or all(each.index != audit.auditor for each in candidates):
+            audit.auditor = self.draw(candidates).index
             audit.drawn_at = now
-        return [each for each in candidates if each.k == audit.auditor]
+        return [each for each in candidates if each.index == audit.auditor]
 
     def draw(self, candidates: Sequence[AssignmentLink]) -> AssignmentLink:
         """Return a random candidate."""
@@ -81,10 +81,10 @@ class Audits:
 
     def admitted(self, assignments: Sequence[AssignmentLink]) -> list[AssignmentLink]:
         """Return the assignments that may get new units."""
-        pending = Counter(audit.audited.k for audit in self._pending.values())
-        return [each for each in assignments if pending[each.k] < PENDING_MAX]
+        pending = Counter(audit.audited.index for audit in self._pending.values())
+        return [each for each in assignments if pending[each.index] < PENDING_MAX]
 
     def ended(self, state: UnitState) -> None:
         """Conclude a unit's audit, if it has one."""
         if (audit := self._pending.pop(state, None)) and (signed := audit.audited.signed):
-            self._confirmed[audit.audited.k] += receipt_key(signed) == state.accepted
+            self._confirmed[audit.audited.index] += receipt_key(signed) == state.accepted

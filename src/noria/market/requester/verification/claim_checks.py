@@ -49,7 +49,7 @@ class Claimant:
 
     genesis_root: Hash32
     job: int
-    k: int
+    index: int
     miner: Address
 
 
@@ -101,7 +101,7 @@ def check_result(
         receipt = Receipt(
             genesis_root=claimant.genesis_root,
             job=claimant.job,
-            k=claimant.k,
+            k=claimant.index,
             miner=claimant.miner,
             index=result.index,
             unit_id=unit,

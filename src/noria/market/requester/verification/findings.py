@@ -12,7 +12,7 @@ from noria.work.units.ids import ProgramId
 
 def receipts_of(state: UnitState, unit: WorkUnit) -> list[tuple[int, SignedReceipt]]:
     """Return all receipts of a unit with their assignment keys, even those of banned miners."""
-    signed = [(replica.k, replica.signed) for replica in state.replicas if replica.signed is not None]
+    signed = [(replica.index, replica.signed) for replica in state.replicas if replica.signed is not None]
     return [*signed, *unit.former.items()]
 
 

@@ -75,8 +75,8 @@ class Reruns:
         with suppress(OSError):
             returned.parts = tuple((self._store(part), part.blob) for part in unit.parts)
             returned.output = self._spool.add(output)
-        for k, signed in receipts.items():
-            self._miners[k] = signed.receipt.miner
+        for index, signed in receipts.items():
+            self._miners[index] = signed.receipt.miner
             self._by_miner.setdefault(signed.receipt.miner, []).append(returned)
         if not self._caught.isdisjoint(receipts):
             self.doubt(returned)
@@ -89,11 +89,11 @@ class Reruns:
             self._blobs[part.blob] = self._spool.add(part.data)
         return self._blobs[part.blob]
 
-    def caught(self, k: int) -> None:
+    def caught(self, index: int) -> None:
         """Doubt every result that an assignment's miner has signed."""
-        self._caught.add(k)
-        if k in self._miners:
-            for returned in self._by_miner.pop(self._miners[k], ()):
+        self._caught.add(index)
+        if index in self._miners:
+            for returned in self._by_miner.pop(self._miners[index], ()):
                 self.doubt(returned)
 
     def doubt(self, returned: ReturnedUnit) -> None:

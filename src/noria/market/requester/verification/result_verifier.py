@@ -38,7 +38,7 @@ class VerifierEvents(Protocol):
         """Order as many replicas as capacity and budget allow."""
         ...
 
-    def ban(self, k: int, reason: str) -> None:
+    def ban(self, index: int, reason: str) -> None:
         """Ban an assignment's miner and reschedule its units."""
         ...
 
@@ -147,11 +147,11 @@ class ResultVerifier:
         assert signed is not None
         if self.reruns is None or returned is None:
             self._report(finding, signed)
-            self._scheduler.ban(replica.k, describe_difference(signed, finding.key))
+            self._scheduler.ban(replica.index, describe_difference(signed, finding.key))
             return
         # The faster miner may be the liar.
         self._table.accept_replica(replica)
-        returned.receipts.setdefault(replica.k, signed)
+        returned.receipts.setdefault(replica.index, signed)
         self.reruns.doubt(returned)
 
     def ended(self, state: UnitState, unit: WorkUnit) -> None:
@@ -180,7 +180,7 @@ class ResultVerifier:
             return  # Another claim is pending.
         counts.disputes += 1
         if not self._scheduler.has_others(state):
-            others = [replica.k for replica in state.live()]
+            others = [replica.index for replica in state.live()]
             self._table.fail(
                 state,
                 NoAgreement(
@@ -269,13 +269,15 @@ class ResultVerifier:
             # The remaining claims are wrong or belong to dropped replicas.
             if replica.claim is not None and replica.claim.key == agreement.key:
                 self._table.accept_replica(replica)
-        for k, other in receipts_of(state, unit):
+        for index, other in receipts_of(state, unit):
             if receipt_key(other) != agreement.key:
-                self._scheduler.ban(k, describe_difference(other, agreement.key))
+                self._scheduler.ban(index, describe_difference(other, agreement.key))
         self._keep(replace(result, is_counted=False) if is_short or unit.is_rerun else result)
         returned = None
         if self.reruns is not None and not is_short and not result.own_run:
-            support = {replica.k: replica.signed for replica in agreement.right if replica.signed is not None}
+            support = {
+                replica.index: replica.signed for replica in agreement.right if replica.signed is not None
+            }
             returned = self.reruns.remember(unit, outcome.output, support)
         if finding is not None:
             state.on_late = partial(self._on_late, finding, returned)
