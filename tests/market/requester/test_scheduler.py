@@ -36,6 +36,7 @@ class FakeAssignment:
     replicas: dict[int, Replica] = field(default_factory=dict)
     asked: dict[int, Replica] = field(default_factory=dict)
     accepted: int = 0
+    miner: bytes | None = None
 
     @property
     def is_usable(self) -> bool:
@@ -99,7 +100,7 @@ class FakeAssignment:
             genesis_root=ROOT,
             job=1,
             k=self.index,
-            miner=key_of(self.index).address,
+            miner=self.miner or key_of(self.index).address,
             index=replica.number,
             unit_id=replica.state.unit_id,
             output_id=blob_id(output),
@@ -371,3 +372,25 @@ async def test_each_miner_gets_consecutive_numbers_and_a_later_assignment_reuses
     first.lose()
     later.come_back()
     assert min(later.replicas) > highest
+
+
+async def test_a_miner_cannot_confirm_its_own_result_after_a_reorganisation() -> None:
+    harness = Harness(4, 2, None)
+    liar, honest, liar_again, honest_again = harness.assignments
+    liar_again.miner = key_of(liar.index).address
+    liar_again.is_up = False
+    honest_again.is_up = False
+    wanted = harness.add()
+    await harness.finish_local_runs()
+    liar.commit()
+    honest.commit()
+    liar.release(lie=True)
+    liar.lose()
+    honest.lose()
+    liar_again.come_back()
+    liar_again.commit()
+    liar_again.release(lie=True)
+    assert liar_again.asked
+    assert not wanted.future.done()
+    honest_again.come_back()
+    assert len(honest_again.replicas) == 1

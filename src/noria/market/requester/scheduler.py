@@ -425,6 +425,9 @@ class Scheduler:
         if replica.commitment is None and not replica.is_dropped:
             self._stragglers.record(self._clock() - replica.ordered_at)
         if not state.ended:
+            if _is_second_vote(replica, claim):
+                replica.is_dropped = True
+                self._table.request_replica(state)
             self._verifier.verify(state)
             self._maybe_reveal(state)
         elif state.accepted is not None:
@@ -558,6 +561,17 @@ class Scheduler:
         self.assignments[index].ban(reason)
         self.assignment_banned(index)
         self.fill()
+
+
+def _is_second_vote(replica: Replica, claim: Claim) -> bool:
+    """Return whether the miner has answered the unit in an assignment that a reorganisation superseded."""
+    miner = claim.signed.receipt.miner
+    for other in replica.state.replicas:
+        if other is replica or other.is_dropped or other.claim is None:
+            continue
+        if other.claim.signed.receipt.miner == miner:
+            return True
+    return False
 
 
 def _is_over(state: UnitState) -> bool:
