@@ -331,7 +331,7 @@ async def test_a_result_that_is_withheld_after_its_commitment_is_ordered_elsewhe
     third.commit()
     third.release()
     settled: VerifiedResult = harness.wanted[0].future.result()
-    assert {signed.receipt.k for signed in settled.replicas} == {first.index, third.k}
+    assert {signed.receipt.k for signed in settled.replicas} == {first.index, third.index}
     assert not second.replicas
 
 
@@ -380,7 +380,7 @@ async def test_a_miner_cannot_confirm_its_own_result_after_a_reorganisation() ->
     liar_again.miner = key_of(liar.index).address
     liar_again.is_up = False
     honest_again.is_up = False
-    wanted = harness.add()
+    harness.add()
     await harness.finish_local_runs()
     liar.commit()
     honest.commit()
@@ -391,6 +391,6 @@ async def test_a_miner_cannot_confirm_its_own_result_after_a_reorganisation() ->
     liar_again.commit()
     liar_again.release(lie=True)
     assert liar_again.asked
-    assert not wanted.future.done()
+    assert (harness.scheduler.counts.done, harness.scheduler.live) == (0, 1)
     honest_again.come_back()
     assert len(honest_again.replicas) == 1

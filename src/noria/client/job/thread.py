@@ -83,8 +83,8 @@ LOGGER: Final = logging.getLogger("noria.jobs")
 class _Runner(Protocol):
     """What a `JobRunner` and a native job have in common."""
 
-    is_closed_on_chain: bool
-
+    @property
+    def is_closed_on_chain(self) -> bool: ...
     @property
     def state(self) -> str: ...
     @property

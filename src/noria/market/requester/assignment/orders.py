@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from noria.market import messages
 from noria.market.messages import Order, Ordered
-from noria.market.requester.assignment.folders import blockers, source_of
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
 from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
 from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.units import AssignmentEvents, Replica
@@ -32,17 +33,22 @@ class Orders:
     """The sending half of an `AssignmentState`, which shares the arguments. An `OrderSender` drives it."""
 
     def __init__(
-        self, assignment: AssignmentState, replicas: MinerReplicas, pace: Pace, events: AssignmentEvents
+        self,
+        assignment: AssignmentState,
+        channel: MinerChannel,
+        replicas: MinerReplicas,
+        pace: Pace,
+        events: AssignmentEvents,
     ) -> None:
-        self.channel = assignment.channel
-        self.claimant = assignment.claimant
-        self.terms = assignment.terms
-        self.folders = assignment.folders
+        self.channel = channel
+        self.claimant = channel.claimant
+        self.terms = channel.terms
+        self.folders = MinerFolders(channel.clock)
         self._assignment = assignment
         self._replicas = replicas
         self._pace = pace
         self._events = events
-        self._clock = assignment.channel.clock
+        self._clock = channel.clock
         self._uploaded: set[bytes] = set()
         self._reuploads_left = PROGRAM_REUPLOADS
         self._order_at = 0.0

@@ -88,9 +88,9 @@ class AssignmentState:
         self._events = events
         self._clock = channel.clock
         self._pace = Pace()
-        self.folders = MinerFolders(channel.clock)
         self._replicas = MinerReplicas()
-        self.orders = Orders(self, self._replicas, self._pace, events)
+        self.orders = Orders(self, channel, self._replicas, self._pace, events)
+        self.folders: MinerFolders = self.orders.folders
         # The miner's latest report. `_needed` is the voucher total that releases its next result.
         self._running = self._queued = self._held = self._needed = 0
         self._note = ""
