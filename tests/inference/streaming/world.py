@@ -178,7 +178,7 @@ class World:
         return miner
 
     async def job(self, budget=100 * NOR, *, guided=False, requester=REQUESTER):
-        """Hire all running miners, and wait until they are connected."""
+        """Hire all running miners, and wait until those without a ban are connected."""
         chain, named = self.chain, tuple(miner.address for miner in self.miners)
         plan = JobPlan(
             program=self.installed.guided_id if guided else self.installed.program_id,
@@ -204,7 +204,7 @@ class World:
         job.is_guided = guided
         self._stack.push_async_callback(job.close)
         await job.open()
-        for miner in named:
+        for miner in job.miners:
             await job.choose(0, exclude=set(named) - {miner}, wait_seconds=60)
         return job
 
