@@ -72,7 +72,7 @@ def test_joblib_passes_the_setup_on(study):
 
 
 @pytest.mark.long
-def test_dask_sees_the_setup(study):
+def test_dask_sees_the_setup(study, science):
     import dask
 
     with LocalExecutor(1, packages=["dask"], **options(study)) as made:
