@@ -134,7 +134,7 @@ async def test_large_blobs_go_to_direct_miners(host):
         wanted = job.order(*inputs(4), shared=LARGE)
         job.runner.scheduler.fill()
         replicas = [each for state in job.runner.scheduler._table.active for each in state.replicas]
-        assert [each.k for each in replicas] == [direct.k] * 4
+        assert [each.index for each in replicas] == [direct.index] * 4
         await job.results(wanted)
 
 
