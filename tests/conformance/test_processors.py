@@ -30,7 +30,7 @@ panic: action=fatal
 pytestmark = pytest.mark.conformance
 
 
-@pytest.mark.parametrize("tests", ["sandbox/tests/gemm", "inference/tests/engine"])
+@pytest.mark.parametrize("tests", ["sandbox/tests/sandbox/gemm", "inference/tests/engine"])
 @pytest.mark.parametrize(
     ("architecture", "processor", "kernel"),
     [("aarch64", "cortex-a72", "neon"), ("x86_64", "Nehalem", "plain")],

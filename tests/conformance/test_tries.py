@@ -13,7 +13,7 @@ from tests.fixtures import fixture_files, require_fixture
 
 SUITE = "ethereum-tests/TrieTests"
 NEIGHBOURS = "trietestnextprev.json"
-"""This file tests neighbouring keys. `crates/state/tests/public_tries.rs` runs it."""
+"""This file tests neighbouring keys. `crates/state/tests/state/public_tries.rs` runs it."""
 MOST_ORDERS = 24
 
 

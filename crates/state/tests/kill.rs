@@ -2,6 +2,7 @@
 //!
 //! This test has no harness: it starts itself as the committing process and then kills that process.
 
+#[path = "state/common.rs"]
 mod common;
 
 use std::io::{BufRead, BufReader, Write};

@@ -1,11 +1,9 @@
 //! Blocks, branches and snapshots of an open store.
 
-mod common;
-
 use std::collections::HashMap;
 
+use crate::common::{QUICK, assert_complete, child, genesis, id, open, writes};
 use alloy_primitives::B256;
-use common::{QUICK, assert_complete, child, genesis, id, open, writes};
 use noria_state::{HeadChange, NewBlock, Options, Reader, Root, Store, StoreError, TransactionLocation, get, leaves};
 use proptest::prelude::*;
 

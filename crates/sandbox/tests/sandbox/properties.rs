@@ -1,10 +1,8 @@
 //! Instrumented random modules are valid, compute the same results and match the reference fuel count.
 
-mod common;
-
+use crate::common::naive::{self, Naive};
+use crate::common::{End, Guest};
 use arbitrary::Unstructured;
-use common::naive::{self, Naive};
-use common::{End, Guest};
 use noria_sandbox::optimise::{FAST, GUARD_EXPORT, optimise};
 use noria_sandbox::{Counter, Instrumented, NanRule, Options, instrument, instrument_with};
 use proptest::prelude::*;
@@ -29,7 +27,7 @@ fn config(traps: bool, exceptions: bool) -> Config {
         export_everything: true,
         extended_const_enabled: false,
         gc_enabled: false,
-        available_imports: Some(common::wat(IMPORTS)),
+        available_imports: Some(crate::common::wat(IMPORTS)),
         max_imports: 3,
         max_data_segments: 4,
         max_element_segments: 4,
@@ -117,7 +115,7 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 }
 
 proptest! {
-    #![proptest_config(common::cases(300))]
+    #![proptest_config(crate::common::cases(300))]
 
     #[test]
     fn fuel_is_the_naive_count(bytes in bytes()) {

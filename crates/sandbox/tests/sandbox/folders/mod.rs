@@ -1,9 +1,5 @@
 //! The rules of units with a folder (`docs/protocol/sandbox.md`, "Folders").
 
-#[path = "../common/mod.rs"]
-mod common;
-#[path = "../everywhere/mod.rs"]
-mod everywhere;
 mod guest;
 mod hostile;
 #[cfg(target_os = "linux")]
@@ -11,7 +7,7 @@ mod native;
 
 use std::sync::Arc;
 
-use everywhere::{Everywhere, PLENTY, wat};
+use crate::everywhere::{Everywhere, PLENTY, wat};
 use guest::*;
 use noria_sandbox::unit::folder_program;
 use noria_sandbox::wasi::{EPOCH_NS, Errno, Files, Folder, Function, Meter, Stop};

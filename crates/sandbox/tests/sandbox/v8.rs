@@ -1,15 +1,12 @@
 //! Records runs on wasmtime and replays them on V8. Skipped unless Node.js is installed.
 
-mod common;
-mod everywhere;
-
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use crate::common::{floats, wat};
+use crate::everywhere::modules::config;
 use arbitrary::Unstructured;
-use common::{floats, wat};
-use everywhere::modules::config;
 use noria_sandbox::wasi::{Function, GuestMemory, HOST_PARAMETERS_MAX, Host, Meter};
 use noria_sandbox::{
     COUNTER_EXPORT, NanRule, Options, START_EXPORT, Unit, fuel_of, instrument_with, program_id, set_fuel, with_fuel,
@@ -160,7 +157,7 @@ fn committed(folder: &Path) {
     }
     let renderer = read("examples/render/pathtracer.wasm");
     record(folder, "renderer", &renderer, "_start", b"", 1 << 40).expect("it runs");
-    let random = read("crates/sandbox/tests/modules/integers_of_a_nan.wasm");
+    let random = read("crates/sandbox/tests/sandbox/modules/integers_of_a_nan.wasm");
     record(folder, "integers_of_a_nan", &random, "_start", b"some input", 200_000).expect("it runs");
 }
 
@@ -194,7 +191,7 @@ fn v8_does_what_wasmtime_did() {
         };
         std::thread::Builder::new().stack_size(128 << 20).spawn_scoped(scope, work).expect("a thread");
     });
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/v8/replay.mjs");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sandbox/v8/replay.mjs");
     // Double the default stack, so that recursion reaches the protocol's stack limit.
     let node = Command::new("sh")
         .arg("-c")

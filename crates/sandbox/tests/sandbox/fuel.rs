@@ -1,8 +1,6 @@
 //! Fuel and stack metering: charges, limit checks and the final counter.
 
-mod common;
-
-use common::{Guest, PLENTY, run, run_with, wat};
+use crate::common::{Guest, PLENTY, run, run_with, wat};
 use noria_sandbox::prices::price;
 use noria_sandbox::{Counter, FUEL_MAX, Options, STACK_MAX, START_EXPORT, instrument, instrument_with};
 

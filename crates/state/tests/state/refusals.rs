@@ -1,11 +1,9 @@
 //! Errors for foreign directories, damaged files and full stores.
 
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::{QUICK, assert_complete, child, genesis, open};
+use crate::common::{QUICK, assert_complete, child, genesis, open};
 use heed::byteorder::NativeEndian;
 use heed::types::{Bytes, Str, U64};
 use heed::{CommitOrAbort, DefaultComparator, EnvOpenOptions, IntegerComparator};

@@ -11,7 +11,7 @@ use noria_sandbox::wasi::Errno;
 use proptest::prelude::*;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 
-use crate::guest::*;
+use super::guest::*;
 
 fn native<T>(answer: io::Result<T>) -> Answer<T> {
     answer.or_else(|error| {

@@ -1,6 +1,6 @@
 //! Generated products and their expected results. Only `std` is used, for the sake of `standalone.rs`.
 
-use crate::gemm::{Kernel, Product};
+use super::gemm::{Kernel, Product};
 
 /// The value of [`digest`] on every machine. It is part of the chain's rules.
 pub const DIGEST: u64 = 0xb9d0_2fe8_8859_b0f5;

@@ -1,7 +1,5 @@
 //! Arbitrary sequences of host calls return or stop the program, stay within their limits and are charged.
 
-mod common;
-
 use std::sync::Arc;
 
 use noria_sandbox::wasi::{Files, Function, GuestMemory, HOST_PARAMETERS_MAX, Host, LOG_MAX, Meter, OUTPUT_MAX};
@@ -28,7 +26,7 @@ fn files() -> Arc<Files> {
 }
 
 proptest! {
-    #![proptest_config(common::cases(1_000))]
+    #![proptest_config(crate::common::cases(1_000))]
 
     #[test]
     fn any_calls_are_answered_within_their_limits(

@@ -1,13 +1,11 @@
 //! Pruning deletes exactly the nodes and blocks that no remaining state needs.
 
-mod common;
-
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use crate::common::{QUICK, assert_complete, assert_stored, child, genesis, id, open};
 use alloy_primitives::B256;
-use common::{QUICK, assert_complete, assert_stored, child, genesis, id, open};
 use noria_state::{
     BLOCKHASH_DEPTH, Horizon, Layered, Leaf, NewBlock, NodeBatch, NodeId, NodeSource, Options, Reader, Root,
     StateError, Store, StoreError, compact, get, update, verify,

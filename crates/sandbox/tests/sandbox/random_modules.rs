@@ -1,10 +1,8 @@
 //! Random modules that call their host with random arguments: every engine agrees on everything.
 
-mod everywhere;
-
+use crate::everywhere::Everywhere;
+use crate::everywhere::modules::config;
 use arbitrary::Unstructured;
-use everywhere::Everywhere;
-use everywhere::modules::config;
 use proptest::prelude::*;
 use wasm_smith::Module;
 

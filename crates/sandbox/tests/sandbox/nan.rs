@@ -1,9 +1,7 @@
 //! The injected NaN rule canonicalises observable bits and preserves loaded payloads.
 
-mod common;
-
-use common::naive::{self, Naive};
-use common::{Guest, PLENTY, floats, run_with, wat};
+use crate::common::naive::{self, Naive};
+use crate::common::{Guest, PLENTY, floats, run_with, wat};
 use noria_sandbox::{NanRule, Options, instrument_with};
 use proptest::prelude::*;
 
@@ -187,7 +185,7 @@ fn definitions_of_a_local_are_tracked_separately() {
 }
 
 proptest! {
-    #![proptest_config(common::cases(400))]
+    #![proptest_config(crate::common::cases(400))]
 
     #[test]
     fn random_floats_are_those_of_a_rule_that_never_waits(seed in any::<u64>()) {

@@ -1,10 +1,8 @@
 //! All engines agree on status, output and fuel for small programs, including hostile ones.
 
-mod everywhere;
-
 use std::sync::Arc;
 
-use everywhere::{Everywhere, PLENTY, wat};
+use crate::everywhere::{Everywhere, PLENTY, wat};
 use noria_sandbox::wasi::{EPOCH_NS, Files, OUTPUT_MAX};
 use noria_sandbox::{CompileError, EngineKind, FUEL_MAX, LoadError, Status, blob_id, program_id, unit_id};
 

@@ -1,7 +1,5 @@
 //! Runs a unit on every engine and compares the outcomes.
 
-#![allow(dead_code)] // each test program uses its part
-
 pub mod modules;
 
 use std::sync::Arc;

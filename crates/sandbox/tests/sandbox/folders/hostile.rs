@@ -3,7 +3,7 @@
 use noria_sandbox::wasi::{Files, Folder, Function, Meter, OUTPUT_MAX};
 use proptest::prelude::*;
 
-use crate::guest::*;
+use super::guest::*;
 
 /// Small numbers, addresses in the first page, and the ends of the integer types.
 fn argument() -> impl Strategy<Value = u64> {

@@ -1,16 +1,12 @@
 //! Matrix products have the same results, traps and prices with every kernel and engine.
 
 mod cases;
-#[path = "../common/mod.rs"]
-mod common;
-#[path = "../everywhere/mod.rs"]
-mod everywhere;
 mod modes;
 
 use std::sync::Arc;
 
+use crate::everywhere::{Everywhere, PLENTY, wat};
 use cases::{Case, Random};
-use everywhere::{Everywhere, PLENTY, wat};
 use noria_crypto::B256;
 use noria_sandbox::wasi::{Errno, Function, GuestMemory, Host, Meter, Stop};
 use noria_sandbox::{EngineKind, MachineError, Status, gemm};
@@ -84,7 +80,7 @@ fn hostile() -> impl Strategy<Value = u64> {
 }
 
 proptest! {
-    #![proptest_config(common::cases(1_000))]
+    #![proptest_config(crate::common::cases(1_000))]
 
     #[test]
     fn both_kernels_follow_the_definition(seed: u64, sizes in proptest::array::uniform3(0_usize..56)) {

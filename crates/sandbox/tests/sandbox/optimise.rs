@@ -1,8 +1,6 @@
 //! The optimiser's limits and shortcuts, each compared with the exact code. `properties.rs` adds random modules.
 
-mod common;
-
-use common::{End, Guest, PLENTY, wat};
+use crate::common::{End, Guest, PLENTY, wat};
 use noria_sandbox::instrument;
 use noria_sandbox::optimise::{FAST, GUARD_EXPORT, optimise, profile_of};
 use wasmtime::Val;

@@ -1,7 +1,5 @@
 //! Test helpers: a wasmtime runner and a naive reference instrumenter.
 
-#![allow(dead_code)] // each test program uses its part
-
 pub mod floats;
 pub mod naive;
 

@@ -1,5 +1,5 @@
 //! Blocks for the store's tests: made-up headers over a real state.
-#![allow(dead_code, reason = "each test file uses a part")]
+#![allow(dead_code, reason = "each test program uses a part")]
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use noria_state::{NewBlock, NodeBatch, Options, Reader, Root, Store, StoreError, update};

@@ -4,9 +4,9 @@
 #![allow(dead_code)] // the crate uses more of these modules
 
 mod cases;
-#[path = "../../src/float_mode.rs"]
+#[path = "../../../src/float_mode.rs"]
 mod float_mode;
-#[path = "../../src/gemm/mod.rs"]
+#[path = "../../../src/gemm/mod.rs"]
 mod gemm;
 mod modes;
 

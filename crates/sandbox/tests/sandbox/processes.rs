@@ -1,12 +1,10 @@
 //! Multi-process tests: a shared cache, resource limits, and recursion that must not crash the process.
 
-mod everywhere;
-
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-use everywhere::wat;
+use crate::everywhere::wat;
 use noria_sandbox::wasi::Files;
 use noria_sandbox::{EngineKind, Sandbox, Status, program_id};
 
@@ -24,10 +22,15 @@ fn large() -> Vec<u8> {
     wat(&format!(r#"(module {functions} (func (export "_start") (drop (call 3 (i32.const 1)))))"#))
 }
 
+/// The arguments with which this program runs one ignored test of this module.
+fn only(test: &str) -> [String; 4] {
+    ["--exact", &format!("processes::{test}"), "--nocapture", "--ignored"].map(String::from)
+}
+
 /// Runs `test` in a child process.
 fn again(test: &str, cache: &Path) -> Child {
     Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture", "--ignored"])
+        .args(only(test))
         .env(CACHE, cache)
         .stdout(Stdio::piped())
         .spawn()
@@ -121,7 +124,7 @@ fn limited(prepare: &str, test: &str, cache: &Path, kind: EngineKind) -> Option<
     let output = Command::new("unshare")
         .args(["-rm", "sh", "-c", &script, "sh"])
         .arg(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture", "--ignored"])
+        .args(only(test))
         .env(CACHE, cache)
         .env(KIND, kind.name())
         .output()
@@ -239,7 +242,7 @@ fn many_processes_and_processors_with_fewer_features_give_one_result() {
     for round in 0..10 * times {
         let kind = EngineKind::ALL[round % EngineKind::ALL.len()];
         let mut process = Command::new(std::env::current_exe().expect("this program"));
-        process.args(["--exact", "run_the_thorough_program", "--nocapture", "--ignored"]);
+        process.args(only("run_the_thorough_program"));
         process.env(CACHE, cache.path()).env(KIND, kind.name());
         if round % 2 == 1 {
             process.env("GLIBC_TUNABLES", fewer);

@@ -1,8 +1,6 @@
 //! Rejected modules and their errors.
 
-mod common;
-
-use common::wat;
+use crate::common::wat;
 use noria_sandbox::{
     CODE_MAX, FUNCTION_MAX, NanRule, Options, ProfileError, RESERVED_PREFIX, instrument, instrument_with, validate,
 };
