@@ -13,6 +13,8 @@ NORIA_FIXTURES ?= ../shared/fixtures
 NORIA_RELEASED ?= ../shared/released
 # Two more workers than cores, because many tests wait for other processes.
 PYTEST_WORKERS ?= $(shell echo $$(($$(nproc) + 2)))
+# The folder for the JUnit reports of `make test` and `make test-long`.
+REPORTS ?= build/reports
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
 # Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8'.
@@ -32,7 +34,8 @@ NEWEST_VENV := build/newest
 # build/rust exists only if the machine has no recent Rust of its own.
 export PATH := $(CURDIR)/build/rust/bin:$(PATH)
 
-RUST_SOURCES := Cargo.toml Cargo.lock $(shell find crates -name '*.rs' -o -name '*.profile' -o -name Cargo.toml)
+# Crates also include tables and certificates, and a folder's time shows that a file was deleted.
+RUST_SOURCES := Cargo.toml Cargo.lock .cargo/config.toml $(shell find crates)
 PACKAGES := $(sort $(foreach file,$(wildcard tests/*/test_*.py crates/*/Cargo.toml),$(word 2,$(subst /, ,$(file)))))
 PYTEST := $(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) --dist worksteal
 PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r
@@ -52,7 +55,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean newest peers runtime rust science servers soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean newest peers runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -88,11 +91,11 @@ test: build tools peers ## Run the Rust tests, and the Python tests that are not
 	$(call say,Rust tests)
 	@$(CARGO) test --release --workspace --locked
 	$(call say,Python tests)
-	@$(PYTEST) -m 'not long and not conformance and not soak'
+	@$(PYTEST) -m 'not long and not conformance and not soak' --junitxml '$(REPORTS)/$@.xml'
 
 test-long: build tools peers science newest ## Run the other Python tests: long scenarios, python-science and a real model
 	$(call say,Long Python tests)
-	@$(PYTEST) -m 'long and not conformance and not soak'
+	@$(PYTEST) -m 'long and not conformance and not soak' --junitxml '$(REPORTS)/$@.xml'
 
 check: tools ## Check the Python code: style, types and layers
 	$(call say,ruff)
@@ -218,6 +221,10 @@ $(STAMPS)/extension: $(RUST_SOURCES) pyproject.toml $(STAMPS)/python | rust
 	@PATH=$(abspath $(BIN)):$$PATH VIRTUAL_ENV=$(abspath $(VENV)) CARGO=$(CARGO) PIP_NO_INDEX=1 PIP_QUIET=1 \
 		$(BIN)/maturin develop --release --locked
 	@touch $@
+
+# Compiles the Rust tests without running them.
+rust-tests: $(STAMPS)/extension
+	@$(CARGO) test --release --workspace --locked --no-run
 
 # Installs the Python runtime in the user's cache, or verifies an existing installation.
 runtime: $(STAMPS)/extension

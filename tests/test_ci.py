@@ -1,0 +1,127 @@
+"""CI reuses a build only if its inputs are unchanged. A small Makefile stands in for Noria's."""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+
+import pytest
+
+from scripts.update_ci_copy import BYTES_MAX
+from tests.fixtures import REPOSITORY
+
+pytestmark = pytest.mark.slow
+
+MAKEFILE = """
+.PHONY: build
+lint docs tools peers rust-tests science newest: build
+build: target/program .venv
+target/program: src/source
+\t@echo compiling; mkdir -p target; cp $< $@
+.venv:
+\t@echo installing; mkdir $@
+test:
+\t@grep right target/program
+test-long:
+\t@echo report >$(REPORTS)/$@.xml
+"""
+
+
+class Project:
+    def __init__(self, folder):
+        self.home = folder
+        self.clone = folder / "clone"
+        self.copy = folder / ".cache/noria-ci/copy"
+        for name in (".ci", "scripts"):
+            shutil.copytree(REPOSITORY / name, self.clone / name)
+        write(self.clone / "Makefile", MAKEFILE)
+        write(self.clone / ".gitignore", "/build/")
+        write(self.clone / "src/source", "right")
+        subprocess.run(["git", "init", "--quiet"], cwd=self.clone, check=True)
+        for name in ("chromium", "bwrap", "rustc", "cc", "node"):
+            self.add_program(name, "echo 1")
+
+    def add_program(self, name, script):
+        write(self.home / "bin" / name, f"#!/bin/sh\n{script}\n").chmod(0o755)
+
+    def run(self, *command, status=0):
+        path = f"{self.home}/bin:{os.environ['PATH']}"
+        variables = {"HOME": str(self.home), "PATH": path, "PYTHON": sys.executable}
+        done = subprocess.run(
+            command or [".ci/run"], cwd=self.clone, env=variables, capture_output=True, text=True
+        )
+        assert done.returncode == status, done
+        return done.stdout
+
+    def rebuilt(self):
+        return {"compiling", "installing"} & set(self.run().splitlines())
+
+
+def write(path, text=""):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    assert project.rebuilt() == {"compiling", "installing"}
+    return project
+
+
+def test_another_clone_builds_nothing_but_runs_the_tests(project, tmp_path):
+    shutil.rmtree(project.clone / "build")
+    project.clone = shutil.copytree(project.clone, tmp_path / "other", copy_function=shutil.copy)
+    assert project.rebuilt() == set()
+    assert (project.clone / "build/reports/test-long.xml").exists()
+
+
+def test_a_change_with_an_old_time_is_built_and_its_failure_is_reported(project):
+    os.utime(write(project.clone / "src/source", "wrong"), (0, 0))
+    table = project.run(status=2).splitlines()[-3:]
+    outcomes = [row.rsplit(maxsplit=2)[::2] for row in table]
+    assert outcomes == [["make test", "failed"], ["make test-long", "ok"], ["total", "failed"]]
+
+
+def test_the_copy_loses_what_the_clone_lacks(project, tmp_path):
+    write(project.copy / "src/gone/__pycache__/module.pyc")
+    outside = write(tmp_path / "outside/file")
+    (project.copy / "src/was_link").symlink_to(outside.parent)
+    write(project.clone / "src/was_link/new")
+    write(project.copy / "src/was_folder/file")
+    (project.clone / "src/was_folder").symlink_to("source")
+    project.run()
+    project.run("diff", "--recursive", "--no-dereference", "src", project.copy / "src")
+    assert list(outside.parent.iterdir()) == [outside]
+
+
+def test_a_new_compiler_or_lock_file_discards_its_builds(project):
+    project.add_program("cc", "echo 2")
+    assert project.rebuilt() == {"compiling"}
+    write(project.clone / "requirements-dev.lock")
+    assert project.rebuilt() == {"installing"}
+
+
+def test_a_change_of_the_sandbox_discards_compiled_code(project):
+    code = write(project.home / ".cache/noria/compiled/a.code")
+    project.run()
+    assert code.exists()
+    write(project.clone / "crates/sandbox/src/prices.csv")
+    project.run()
+    assert not code.exists()
+
+
+def test_an_interrupted_build_installs_the_packages_again(project):
+    project.add_program("make", "kill -KILL $$")
+    project.run(status=137)
+    (project.home / "bin/make").unlink()
+    assert project.rebuilt() == {"installing"}
+
+
+def test_a_copy_that_is_too_large_or_ahead_of_the_clock_starts_afresh(project):
+    os.truncate(write(project.copy / "target/sparse"), BYTES_MAX)
+    assert project.rebuilt() == {"compiling", "installing"}
+    os.utime(write(project.copy / "build/stamps/extension"), (0, time.time() + 3600))
+    assert project.rebuilt() == {"compiling", "installing"}
