@@ -1,6 +1,7 @@
 """CI reuses a build only if its inputs are unchanged. A small Makefile stands in for Noria's."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -81,7 +82,7 @@ def test_another_clone_builds_nothing_but_runs_the_tests(project, tmp_path):
 def test_a_change_with_an_old_time_is_built_and_its_failure_is_reported(project):
     os.utime(write(project.clone / "src/source", "wrong"), (0, 0))
     table = project.run(status=2).splitlines()[-3:]
-    outcomes = [row.rsplit(maxsplit=2)[::2] for row in table]
+    outcomes = [re.split(" {2,}", row)[:2] for row in table]
     assert outcomes == [["make test", "failed"], ["make test-long", "ok"], ["total", "failed"]]
 
 
