@@ -41,7 +41,6 @@ from noria.bindings.market.values import (
     split_price,
 )
 from noria.bindings.market.views import (
-    UndecodableReturnData,
     read_assignment,
     read_assignments,
     read_batch,
@@ -51,9 +50,9 @@ from noria.bindings.market.views import (
     read_miner_terms,
     read_program,
     read_rules,
-    read_view,
 )
 from noria.bindings.typed_data import terms_hash
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import JobMarket, Settlement
 from noria.execution.system_contracts import (
     JOB_MARKET,

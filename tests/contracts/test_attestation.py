@@ -15,7 +15,8 @@ from noria.bindings.attestation_registry import FRESH_SECONDS, LIFE_SECONDS, QUO
 from noria.bindings.market import calls
 from noria.bindings.market.events import address_topic
 from noria.bindings.market.values import WEI_MAX, split_price
-from noria.bindings.market.views import UndecodableReturnData, read_assignments, read_eligible_price, read_job
+from noria.bindings.market.views import read_assignments, read_eligible_price, read_job
+from noria.bindings.views import UndecodableReturnData
 from noria.execution.contract import AttestationRegistry
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, MINER_REGISTRY
 from noria.primitives.hashes import keccak256

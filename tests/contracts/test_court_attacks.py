@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from noria.bindings.access import ChainAccessError, EventLog
 from noria.bindings.court import calls, events, views
-from noria.bindings.market.views import read_view
+from noria.bindings.views import read_view
 from noria.execution import contract
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import NOR

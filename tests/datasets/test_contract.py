@@ -8,7 +8,7 @@ import pytest
 
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.market.calls import call_data
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData
 from noria.childchain.genesis import PORTAL_GENESIS, wrong_chain_problem
 from noria.client.providers.rpc_access import RpcAccess
 from noria.datasets import envelopes

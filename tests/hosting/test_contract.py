@@ -6,7 +6,7 @@ import pytest
 
 from noria.bindings.access import CallReverted
 from noria.bindings.market.calls import call_data
-from noria.bindings.market.views import UndecodableReturnData, read_view
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.childchain.genesis import PORTAL_GENESIS, wrong_chain_problem
 from noria.execution.contract import Hosting, RewardPool, Settlement
 from noria.execution.spec.chain_spec import GenesisAccount

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from noria.bindings.access import CallReverted
-from noria.bindings.market.views import read_view
+from noria.bindings.views import read_view
 from noria.execution.contract import Consensus, MinerRegistry
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.hosting.hub import calls, views

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from noria.bindings.market.views import read_view
+from noria.bindings.views import read_view
 from noria.execution.contract import DataMarket, RewardPool, WorkLedger
 from noria.execution.spec.forks import FORKS_AT_GENESIS, REPAIRS
 from noria.execution.system_contracts import DATA_MARKET

@@ -12,8 +12,9 @@ from typing import Any, Final
 from noria.attestation.quotes import FRESH_SECONDS as FRESH_SECONDS
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.values import MinerTerms
-from noria.bindings.market.views import UndecodableReturnData, read_miner_terms
+from noria.bindings.market.views import read_miner_terms
 from noria.bindings.miner_list import LISTED_MAX, PAGE
+from noria.bindings.views import UndecodableReturnData
 from noria.execution.contract import AttestationRegistry
 from noria.execution.system_contracts import ATTESTATION_REGISTRY as ATTESTATION_REGISTRY
 from noria.primitives.types import Address, Hash32, Wei

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.bindings.access import EventLog
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData
 from noria.childchain.hub import calls, events, periods, views
 from noria.childchain.messages import MerkleTree
 from noria.execution.contract import Gateway

@@ -7,11 +7,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from noria.bindings.access import CallReverted
-from noria.bindings.market.views import UndecodableReturnData
 from noria.bindings.portal import calls, views
 from noria.bindings.portal.events import Arrived, Delivered, Forwarded, decode_event
 from noria.bindings.portal.letters import Answer, Letter, LetterKind, Tokens
 from noria.bindings.portal.views import LetterState, LetterStatus
+from noria.bindings.views import UndecodableReturnData
 from noria.childchain.hub import calls as hub_calls
 from noria.childchain.hub.prices import force_fee
 from noria.childchain.messages import Entry, EntryKind

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from noria.bindings.market.calls import call_data
-from noria.bindings.market.views import read_view
+from noria.bindings.views import read_view
 from noria.execution.contract import ReporterRegistry
 from noria.execution.system_contracts import BURNED, REPORTER_REGISTRY
 from noria.oracle.hub import calls, views

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
 from noria.bindings.court.events import ASKED_TOPIC, Asked, decode_event
 from noria.bindings.court.values import SEATS, Answer, Case, Conviction, CourtRules, Juror, Stage
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import Court
 from noria.execution.system_contracts import COURT
 from noria.primitives.types import Address, Hash32, Wei
@@ -127,12 +127,13 @@ async def read_available(access: ChainAccess, miner: Address) -> Wei:
 
 
 async def _read(access: ChainAccess, function: str, *arguments: object) -> Any:
-    returned = await access.call(COURT, Court.encode(function, *arguments))
-    if not returned:
-        raise NoCourt('this chain has no court: its specification must activate the fork "court"')
-    if (value := Court.decode(function, returned[:_RETURNED_BYTES_MAX])) is None:
-        raise UndecodableReturnData(_INVALID)
-    return value
+    return await read_view(
+        access, Court, function, *arguments, missing=_missing, bytes_max=_RETURNED_BYTES_MAX
+    )
+
+
+def _missing(chain_id: int) -> NoCourt:
+    return NoCourt('this chain has no court: its specification must activate the fork "court"')
 
 
 def _answer(row: dict[str, Any]) -> Answer:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
+from noria.bindings.access import CallReverted, ChainAccess
 from noria.bindings.market.values import (
     ASSIGN_WITHIN_BLOCKS,
     ASSIGN_WITHIN_BLOCKS_WAGES,
@@ -16,9 +16,9 @@ from noria.bindings.market.values import (
     PublishedProgram,
     SettledBatch,
 )
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import (
     Consensus,
-    Contract,
     JobMarket,
     MinerRegistry,
     ProgramRegistry,
@@ -28,10 +28,6 @@ from noria.execution.contract import (
 from noria.primitives.types import Address, Hash32, Wei
 
 _ENTRIES_PER_READ: Final = 32
-
-
-class UndecodableReturnData(ChainAccessError):
-    """A contract's return data does not decode: the chain has no market, or an incompatible version."""
 
 
 async def read_job(access: ChainAccess, job: int) -> Job | None:
@@ -156,14 +152,3 @@ async def has_wages(access: ChainAccess) -> bool:
 async def read_assign_within(access: ChainAccess) -> int:
     """Return for how many blocks after its opening a job can be assigned, by the rules of the head."""
     return ASSIGN_WITHIN_BLOCKS_WAGES if await has_wages(access) else ASSIGN_WITHIN_BLOCKS
-
-
-async def read_view(access: ChainAccess, contract: Contract, function: str, *arguments: object) -> Any:
-    """Call a view of a contract that every chain has, and return its decoded answer."""
-    answer = await access.call(contract.address, contract.encode(function, *arguments))
-    if (value := contract.decode(function, answer)) is None:
-        raise UndecodableReturnData(
-            f"contract 0x{contract.address.hex()} does not answer {contract.function(function).signature}"
-            f" ({len(answer)} bytes): is this a Noria chain with a market?"
-        )
-    return value

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Any
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import ChildPortal, Contract, Portal
 from noria.primitives.types import Address, Hash32, Wei
 
@@ -121,14 +121,11 @@ async def read_main_token(child: ChainAccess, token: Address) -> Address | None:
 
 
 async def _read(access: ChainAccess, view: str, *arguments: object, of: Contract = Portal) -> Any:
-    answer = await access.call(of.address, of.encode(view, *arguments))
-    if not answer:
-        raise NoPortal(
-            f"chain {access.chain_id} has no Portal: use a main chain with the fork applications,"
-            " or a child that was started after it"
-        )
-    if (values := of.decode(view, answer)) is None:
-        raise UndecodableReturnData(
-            f"the node sent an invalid answer of Portal ({len(answer)} bytes): use another node"
-        )
-    return values
+    return await read_view(access, of, view, *arguments, missing=_missing)
+
+
+def _missing(chain_id: int) -> NoPortal:
+    return NoPortal(
+        f"chain {chain_id} has no Portal: use a main chain with the fork applications,"
+        " or a child that was started after it"
+    )

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.childchain.genesis import FIRST_GENESIS
 from noria.childchain.hub.limits import RATE_MAX, RATE_MIN, Limits
 from noria.execution.contract import ChainHub
@@ -175,14 +175,8 @@ async def read_challenge(access: ChainAccess, batch_hash: Hash32, index: int) ->
 
 
 async def _read(access: ChainAccess, view: str, *arguments: object) -> Any:
-    answer = await access.call(ChainHub.address, ChainHub.encode(view, *arguments))
-    if not answer:
-        raise NoHub(
-            f"chain {access.chain_id} has no ChainHub: use a main chain on which the fork children is active"
-        )
-    values = ChainHub.decode(view, answer)
-    if values is None:
-        raise UndecodableReturnData(
-            f"the node sent an invalid answer of ChainHub ({len(answer)} bytes): use another node"
-        )
-    return values
+    return await read_view(access, ChainHub, view, *arguments, missing=_missing)
+
+
+def _missing(chain_id: int) -> NoHub:
+    return NoHub(f"chain {chain_id} has no ChainHub: use a main chain on which the fork children is active")

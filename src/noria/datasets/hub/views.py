@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.datasets.errors import NoDataMarket
 from noria.datasets.hub.calls import request_id, set_id
 from noria.execution.contract import DataMarket
@@ -139,12 +139,11 @@ def _not_logged(what: str, block: int) -> ChainAccessError:
 
 
 async def _read(access: ChainAccess, function: str, *arguments: object) -> Any:
-    answer = await access.call(DataMarket.address, DataMarket.encode(function, *arguments))
-    if not answer:
-        raise NoDataMarket(
-            "data sets need the fork `data`, which this chain has not activated: use the main chain, "
-            "and upgrade its network with `noria network upgrade`"
-        )
-    if (value := DataMarket.decode(function, answer)) is None:
-        raise UndecodableReturnData(f"DataMarket's answer to {function} is malformed: use another node")
-    return value
+    return await read_view(access, DataMarket, function, *arguments, missing=_missing)
+
+
+def _missing(chain_id: int) -> NoDataMarket:
+    return NoDataMarket(
+        "data sets need the fork `data`, which this chain has not activated: use the main chain, "
+        "and upgrade its network with `noria network upgrade`"
+    )

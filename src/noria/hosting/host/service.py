@@ -13,6 +13,7 @@ from typing import Any, Final
 import structlog
 
 from noria.bindings.access import CallReverted, ChainAccessError, Head, HistoryAccess
+from noria.bindings.following import on_each_head
 from noria.bindings.market.views import read_rules
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import HOSTING
@@ -89,19 +90,21 @@ class Host:
 
     async def run(self) -> None:
         """Step at each new block, and at least each second, until cancelled."""
-        number = -1
         try:
-            while True:
-                try:
-                    head = await self._access.wait_head(number, 1.0)
-                    number = head.number
-                    if not self._is_behind():
-                        await self._step(head)
-                except (ChainAccessError, *STORAGE_ERRORS) as error:
-                    self._report(str(error))
-                    await asyncio.sleep(1)
+            await on_each_head(
+                self._access,
+                self._on_head,
+                on_error=lambda error: self._report(str(error)),
+                errors=(ChainAccessError, *STORAGE_ERRORS),
+                idle_seconds=1.0,
+                retry_blocks=1,
+            )
         finally:
             await self._tasks.stop()
+
+    async def _on_head(self, head: Head) -> None:
+        if not self._is_behind():
+            await self._step(head)
 
     def status(self) -> dict[str, Any]:
         """Describe the host for its operator."""

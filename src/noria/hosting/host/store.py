@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import shutil
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
+from noria.primitives.disk.databases import Database, create_private
 from noria.work.files.manifest import EMPTY_FOLDER, Folder, FolderId, InvalidFolder
 from noria.work.units.ids import BlobId
 
@@ -39,43 +38,42 @@ class AppStore:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         create_private(path)
         self._path = path
-        self._writer = open_database(path, synchronous="FULL", prepare=lambda db: run_script(db, _SCHEMA))
-        self._reader = open_database(path, synchronous="FULL")
-        self._writing = threading.Lock()
-        self._reading = threading.Lock()
+        self._writer = Database(path, _SCHEMA, synchronous="FULL")
+        self._reader = Database(path, synchronous="FULL")
         self._unused_since: dict[BlobId, float] = {}
         self.folder = lru_cache(8)(self._folder)
 
     def close(self) -> None:
         """Wait for a running call, and close the file."""
-        with self._writing, self._reading:
-            self._reader.close()
-            self._writer.close()
+        self._reader.close()
+        self._writer.close()
 
     def read(self, chunk: BlobId) -> bytes:
         """Return a chunk, or raise `KeyError`."""
-        for (data,) in self._query("SELECT data FROM chunks WHERE id = ?", chunk):
+        for (data,) in self._reader.query("SELECT data FROM chunks WHERE id = ?", chunk):
             return bytes(data)
         raise KeyError(chunk)
 
     def record(self, name: str) -> bytes | None:
         """Return what `save` has last stored under a name."""
-        return next((row[0] for row in self._query("SELECT value FROM records WHERE name = ?", name)), None)
+        return next(
+            (row[0] for row in self._reader.query("SELECT value FROM records WHERE name = ?", name)), None
+        )
 
     def missing(self, chunks: Iterable[BlobId]) -> list[BlobId]:
         """Return the chunks that the store lacks. It keeps the others for at least a minute."""
         lacking = []
-        with self._writing:
+        with self._writer.transaction() as db:
             for chunk in chunks:
                 self._unused_since.pop(chunk, None)
-                if not self._writer.execute("SELECT 1 FROM chunks WHERE id = ?", (chunk,)).fetchone():
+                if not db.execute("SELECT 1 FROM chunks WHERE id = ?", (chunk,)).fetchone():
                     lacking.append(chunk)
         return lacking
 
     def has_sizes(self, folder: Folder) -> bool:
         """Return whether each chunk is stored, and has the size that the folder states."""
         statement = "SELECT 1 FROM chunks WHERE id = ? AND length(data) = ?"
-        return all(self._query(statement, *row) for row in folder.chunks.items())
+        return all(self._reader.query(statement, *row) for row in folder.chunks.items())
 
     def save(
         self,
@@ -84,7 +82,7 @@ class AppStore:
         log: Sequence[tuple[int, bytes]] = (),
     ) -> None:
         """Store chunks, records and log entries with their times in one synced transaction."""
-        with self._writing, transaction(self._writer) as db:
+        with self._writer.transaction() as db:
             for chunk in chunks:
                 self._unused_since.pop(chunk, None)
             db.executemany("INSERT OR IGNORE INTO chunks VALUES (?, ?)", chunks.items())
@@ -99,14 +97,16 @@ class AppStore:
     def log(self, after: int) -> tuple[tuple[int, int, bytes], ...]:
         """Return a page of the entries after a number, or for 0 the last page."""
         order = "ASC" if after else "DESC"
-        rows = self._query(f"SELECT * FROM log WHERE end > ? ORDER BY end {order} LIMIT ?", after, LOG_PAGE)
+        rows = self._reader.query(
+            f"SELECT * FROM log WHERE end > ? ORDER BY end {order} LIMIT ?", after, LOG_PAGE
+        )
         return tuple(sorted(rows))
 
     @property
     def is_full(self) -> bool:
         """Whether the store is too large, or leaves the node too little of the disk."""
         pages = "pragma_page_count, pragma_freelist_count, pragma_page_size"
-        ((size,),) = self._query(f"SELECT (page_count - freelist_count) * page_size FROM {pages}")
+        ((size,),) = self._reader.query(f"SELECT (page_count - freelist_count) * page_size FROM {pages}")
         return size > STORE_BYTES_MAX or shutil.disk_usage(self._path).free < FREE_BYTES_MIN
 
     def sweep(self, roots: Iterable[FolderId], now: float) -> None:
@@ -116,7 +116,7 @@ class AppStore:
             with suppress(KeyError, InvalidFolder):
                 live.update(self.folder(root).chunks)
         limit = now if self.is_full else now - OLD_CHUNK_SECONDS
-        with self._writing, transaction(self._writer) as db:
+        with self._writer.transaction() as db:
             stored = (chunk for (chunk,) in db.execute("SELECT id FROM chunks").fetchall())
             unused = {chunk: self._unused_since.get(chunk, now) for chunk in stored if chunk not in live}
             db.executemany(
@@ -126,10 +126,6 @@ class AppStore:
 
     def _folder(self, root: FolderId) -> Folder:
         return EMPTY_FOLDER if root == EMPTY_FOLDER.id else Folder.parse(self.read(root))
-
-    def _query(self, statement: str, *values: object) -> list[Any]:
-        with self._reading:
-            return self._reader.execute(statement, values).fetchall()
 
 
 def delete_store(path: Path) -> None:

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import Hosting
 from noria.hosting.heads import Term
 from noria.hosting.hub import money
@@ -201,12 +201,11 @@ async def read_owed(access: ChainAccess, account: Address) -> Wei:
 
 
 async def _read(access: ChainAccess, function: str, *arguments: object) -> Any:
-    answer = await access.call(Hosting.address, Hosting.encode(function, *arguments))
-    if not answer:
-        raise NoHosting(
-            "applications need the fork `hosting`, which this chain has not activated: use the main chain, "
-            "and upgrade its network with `noria network upgrade`"
-        )
-    if (value := Hosting.decode(function, answer)) is None:
-        raise UndecodableReturnData(f"Hosting's answer to {function} is malformed: use another node")
-    return value
+    return await read_view(access, Hosting, function, *arguments, missing=_missing)
+
+
+def _missing(chain_id: int) -> NoHosting:
+    return NoHosting(
+        "applications need the fork `hosting`, which this chain has not activated: use the main chain, "
+        "and upgrade its network with `noria network upgrade`"
+    )

@@ -9,6 +9,7 @@ from noria.bindings.court.calls import COURT
 from noria.bindings.court.events import CONVICTED_TOPIC, Convicted, decode_event
 from noria.bindings.court.values import Answer
 from noria.bindings.court.views import read_answers
+from noria.bindings.logs import scan
 from noria.bindings.market.events import address_topic
 from noria.market.miner.pause import Pause, describe_result
 from noria.primitives.amounts import format_amount
@@ -17,7 +18,6 @@ from noria.work.units.receipts import Status
 
 HISTORY_BLOCKS: Final = 1 << 18
 """Blocks to search after a start: three weeks of the main network."""
-PAGE_BLOCKS: Final = 4_096
 
 
 class ConvictionWatch:
@@ -33,11 +33,11 @@ class ConvictionWatch:
         """Search the blocks that were not final at the last call. Raises `ChainAccessError`."""
         final = min(head.number, await self._access.finalised_number())
         topics = [[CONVICTED_TOPIC], [address_topic(self._miner)]]
-        for first in range(max(self._searched, head.number - HISTORY_BLOCKS), head.number, PAGE_BLOCKS):
-            for log in await self._access.logs([COURT], topics, first + 1, first + PAGE_BLOCKS):
-                event = decode_event(log)
-                if isinstance(event, Convicted) and not self._pause.is_convicted(event.job, event.k):
-                    self._pause.convict(event.job, event.k, await self._describe(event))
+        first = max(self._searched, head.number - HISTORY_BLOCKS) + 1
+        for log in await scan(self._access, COURT, topics, first, head.number):
+            event = decode_event(log)
+            if isinstance(event, Convicted) and not self._pause.is_convicted(event.job, event.k):
+                self._pause.convict(event.job, event.k, await self._describe(event))
         self._searched = final
 
     async def _describe(self, event: Convicted) -> str:

@@ -20,7 +20,8 @@ from typing import Final
 
 import structlog
 
-from noria.bindings.access import ChainAccessError
+from noria.bindings.access import Head
+from noria.bindings.following import on_each_head
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.context import MinerContext
 from noria.market.miner.payment.days import DaySums
@@ -30,7 +31,6 @@ from noria.network.transport import Request, TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 
-HEAD_SECONDS: Final = 30.0
 PRUNE_INTERVAL_BLOCKS: Final = 64
 """Blocks between two scans for batches that have left the weight window."""
 HISTORY_BLOCKS: Final = 256
@@ -104,17 +104,13 @@ class MinerService:
 
     async def _follow(self, number: int) -> None:
         last_pruned = number
-        while True:
-            try:
-                head = await self._context.access.wait_head(number, HEAD_SECONDS)
-                if head.number > number:
-                    await self._record_assigned(number + 1, head.number)
-                number = head.number
-                self._handler.ask_price = await self._context.chain.ask_price()
-            except ChainAccessError as error:
-                _log.warning("market_chain_unreadable", reason=str(error))
-                await asyncio.sleep(1.0)
-                continue
+
+        async def on_head(head: Head) -> None:
+            nonlocal number, last_pruned
+            if head.number > number:
+                await self._record_assigned(number + 1, head.number)
+            number = head.number
+            self._handler.ask_price = await self._context.chain.ask_price()
             for active in self._assignments:
                 active.wake.set()
             await self._assignments.check_members()
@@ -122,6 +118,13 @@ class MinerService:
             if self._roots_in_window is not None and number >= last_pruned + PRUNE_INTERVAL_BLOCKS:
                 last_pruned = number
                 self._tasks.spawn(self._prune_archive())
+
+        await on_each_head(
+            self._context.access,
+            on_head,
+            on_error=lambda error: _log.warning("market_chain_unreadable", reason=str(error)),
+            after=number,
+        )
 
     async def _refresh_models(self) -> None:
         if (models := self._assignments.scheduler.models) is not None:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from noria.bindings.access import ChainAccess, ChainAccessError, Head
+from noria.bindings.access import ChainAccess, Head
 from noria.bindings.court.views import read_case_count
+from noria.bindings.following import on_each_head
 from noria.bindings.sending import TransactionSender
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import COURT_FORK, FORKS
@@ -76,16 +77,20 @@ class JuryService:
     async def run(self) -> None:
         """Act on each new head until cancelled."""
         last: Head | None = None
+
+        async def on_head(head: Head) -> None:
+            nonlocal last
+            if head != last and not self._is_behind():
+                await self.step(head)
+            last = head
+
         try:
-            while True:
-                try:
-                    head = await self._access.wait_head(-1 if last is None else last.number, HEAD_SECONDS)
-                    if head != last and not self._is_behind():
-                        await self.step(head)
-                    last = head
-                except ChainAccessError as error:
-                    _log.warning("court_unreadable", reason=str(error))
-                    await asyncio.sleep(1.0)
+            await on_each_head(
+                self._access,
+                on_head,
+                on_error=lambda error: _log.warning("court_unreadable", reason=str(error)),
+                idle_seconds=HEAD_SECONDS,
+            )
         finally:
             await self.duty.close()
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError, Head
+from noria.bindings.access import CallReverted, ChainAccess, Head
+from noria.bindings.following import on_each_head
 from noria.bindings.market.calls import suspend_call, update_call, wake_call
 from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import read_is_asleep, read_miner_terms
@@ -30,8 +31,6 @@ from noria.primitives.types import Address
 if TYPE_CHECKING:
     from noria.node.full import FullNode
 
-HEAD_SECONDS: Final = 30.0
-PAUSE_SECONDS: Final = 1.0
 TURN_BLOCKS: Final = 3
 """Blocks for which only one miner may suspend a given miner."""
 RETRY_BLOCKS: Final = 16
@@ -92,18 +91,17 @@ class RegistryDuty:
 
     async def run(self) -> None:
         """Step at each new block, until cancelled."""
-        number = -1
-        while True:
-            try:
-                number = (await self._access.wait_head(number, HEAD_SECONDS)).number
-                await self.step()
-            except (CallReverted, TransactionReverted) as error:
-                # Another transaction was first, or this one slipped into the last quarter.
-                _log.info("registry_duty_later", reason=str(error))
-            except ChainAccessError as error:
-                self._report(f"this miner cannot update its registration, and will try again: {error}")
-                number += RETRY_BLOCKS
-                await asyncio.sleep(PAUSE_SECONDS)
+        await on_each_head(self._access, self._on_head, on_error=self._on_error, retry_blocks=RETRY_BLOCKS)
+
+    async def _on_head(self, _: Head) -> None:
+        try:
+            await self.step()
+        except (CallReverted, TransactionReverted) as error:
+            # Another transaction was first, or this one slipped into the last quarter.
+            _log.info("registry_duty_later", reason=str(error))
+
+    def _on_error(self, error: Exception) -> None:
+        self._report(f"this miner cannot update its registration, and will try again: {error}")
 
     async def step(self) -> None:
         """Send at most one call that is due at the head. Raises `ChainAccessError`."""

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.market.views import read_view
+from noria.bindings.views import read_view
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.genesis import possession_message

@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.bindings.access import ChainAccess, EventLog
+from noria.bindings.logs import pages
 from noria.client.providers.node_errors import CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import ORACLE_HUB
@@ -17,9 +18,6 @@ from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import Hash32
 
 PRUNED: Final = 4444
-FIRST_BLOCKS: Final = 1024
-BLOCKS_MAX: Final = 65_536
-QUERIES_MAX: Final = 256
 TOO_OLD: Final = "is older than the blocks that this node keeps: name an archive node with --node"
 
 _E = TypeVar("_E", Asked, Answered, Reported)
@@ -34,24 +32,14 @@ async def find_event(
 ) -> tuple[_E, EventLog] | None:
     """Search from the head back to block `oldest` for the event with these indexed values."""
     topics = [[topic_of(kind)], *([Hash32(value.to_bytes(32))] for value in indexed)]
-    last = (await access.head()).number
-    blocks = FIRST_BLOCKS
-    for _ in range(QUERIES_MAX):
-        if last < oldest or blocks == 0:
-            break
-        first = max(last - blocks + 1, oldest)
-        try:
-            logs = await access.logs([ORACLE_HUB], topics, first, last)
-        except CallFailed as error:
-            if error.code != PRUNED:
-                raise
-            blocks //= 2
-            continue
-        for log in logs:
-            if isinstance(event := decode_event(log), kind):
-                return event, log
-        last = first - 1
-        blocks = min(2 * blocks, BLOCKS_MAX)
+    try:
+        async for page in pages(access, ORACLE_HUB, topics, oldest):
+            for log in page:
+                if isinstance(event := decode_event(log), kind):
+                    return event, log
+    except CallFailed as error:
+        if error.code != PRUNED:
+            raise
     return None
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import Consensus, Contract, OracleHub, ReporterRegistry
 from noria.execution.spec.checks import SpecError
 from noria.execution.spec.oracle_parameters import OracleParameters
@@ -284,15 +284,11 @@ def _unpack(word: int, *widths: int) -> list[int]:
 
 
 async def _read(access: ChainAccess, view: str, *arguments: object, of: Contract = OracleHub) -> Any:
-    answer = await access.call(of.address, of.encode(view, *arguments))
-    if not answer:
-        raise NoOracle(
-            f"chain {access.chain_id} has no oracle: use a main chain on which the fork oracle is active"
-        )
-    values = of.decode(view, answer)
-    if values is None:
-        raise _invalid("answer")
-    return values
+    return await read_view(access, of, view, *arguments, missing=_missing)
+
+
+def _missing(chain_id: int) -> NoOracle:
+    return NoOracle(f"chain {chain_id} has no oracle: use a main chain on which the fork oracle is active")
 
 
 def _invalid(what: str) -> UndecodableReturnData:

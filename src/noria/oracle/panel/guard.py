@@ -8,7 +8,7 @@ from typing import Final
 
 from noria.oracle.observation import Observation
 from noria.oracle.panel.messages import RoundKey, Statement
-from noria.oracle.panel.storage import Storage
+from noria.oracle.panel.storage import open_storage
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
@@ -42,20 +42,20 @@ class SigningGuard:
     def __init__(self, path: Path, genesis_root: Hash32, now_seconds: float) -> None:
         self._genesis_root = genesis_root
         self.started_seconds = int(now_seconds) + AHEAD_SECONDS
-        self._storage = Storage(path, _SCHEMA, "FULL")
-        with self._storage.use() as database:
+        self._storage = open_storage(path, _SCHEMA, "FULL")
+        with self._storage.transaction() as database:
             database.execute("INSERT OR IGNORE INTO forgotten VALUES (0, ?)", (self.started_seconds,))
 
     def find(self, key: RoundKey) -> Statement | None:
         """Return what the reporter has signed for a question and a time."""
-        with self._storage.use() as database:
+        with self._storage.transaction() as database:
             return _find(database, key)
 
     def sign(self, key: PrivateKey, observation: Observation, text: bytes = b"") -> Statement:
         """Sign an observation, or return the earlier one for its question and time. Raise `UnsafeToSign`."""
         question = observation.question
         time = observation.time
-        with self._storage.use() as database:
+        with self._storage.transaction() as database:
             if (earlier := _find(database, (question, time))) is not None:
                 return earlier
             until = max(self.started_seconds, *database.execute("SELECT until FROM forgotten").fetchone())

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from noria.oracle.panel.storage import Storage
+from noria.oracle.panel.storage import open_storage
 from noria.work.units.ids import blob_id
 
 KEEP_SECONDS: Final = 86_400
@@ -46,13 +46,13 @@ class RecordStore:
     def __init__(self, path: Path, quota_bytes: int, clock: Callable[[], float]) -> None:
         self._quota_bytes = quota_bytes
         self._clock = clock
-        self._storage = Storage(path, _SCHEMA, "NORMAL")
+        self._storage = open_storage(path, _SCHEMA, "NORMAL")
 
     def add(self, record: bytes, *, of_request: bool) -> None:
         """Store a request's record for a day, or a feed's until `keep` has had its chance."""
         now = int(self._clock())
         until = now + (KEEP_SECONDS if of_request else UNPOSTED_SECONDS)
-        with self._storage.use() as database:
+        with self._storage.transaction() as database:
             database.execute("DELETE FROM records WHERE until < ?", (now,))
             database.execute(
                 "INSERT INTO records VALUES (?, ?, ?, ?)"
@@ -65,13 +65,13 @@ class RecordStore:
     def keep(self, record_id: bytes) -> bool:
         """Keep a record for a day from now. Return whether the store has it."""
         until = int(self._clock()) + KEEP_SECONDS
-        with self._storage.use() as database:
+        with self._storage.transaction() as database:
             changed = database.execute("UPDATE records SET until = ? WHERE id = ?", (until, record_id))
             return changed.rowcount > 0
 
     def find(self, record_id: bytes) -> bytes | None:
         """Return a record, or None if the store does not have it."""
-        with self._storage.use() as database:
+        with self._storage.transaction() as database:
             row = database.execute("SELECT data FROM records WHERE id = ?", (record_id,)).fetchone()
         return None if row is None else bytes(row[0])
 

@@ -10,7 +10,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final, Literal
+
+from noria.primitives.disk.files import sync_folder
 
 BUSY_SECONDS: Final = 10.0
 """How long a process waits for another one's write."""
@@ -21,6 +23,68 @@ _NETWORK_FILE_SYSTEMS: Final = re.compile(
     r"nfs4?|cifs|smb3|smbfs|9p|afs|ceph|lustre|gpfs|beegfs|panfs|wekafs|gfs2|ocfs2|pvfs2|virtiofs|vboxsf"
     r"|fuse\.(sshfs|glusterfs|ceph-fuse|juicefs|mfs|quobyte|rclone)"
 )
+
+
+class Database:
+    """A connection that threads use one at a time.
+
+    Parameters
+    ----------
+    schema
+        The statements that create the missing tables, if this connection should do that.
+    synchronous
+        As for `open_database`.
+    error
+        Returns the owner's error for a failure of the file. Without it, the failure itself is raised.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        schema: str = "",
+        *,
+        synchronous: Literal["OFF", "NORMAL", "FULL"],
+        error: Callable[[Exception], Exception] | None = None,
+    ) -> None:
+        def create_tables(connection: sqlite3.Connection) -> None:
+            sync_folder(path.parent)
+            with transaction(connection):
+                run_script(connection, schema)
+
+        self._lock = threading.Lock()
+        self._error = error
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            self._connection = open_database(
+                path, synchronous=synchronous, prepare=create_tables if schema else None
+            )
+        except (OSError, sqlite3.Error) as cause:
+            raise self._named(cause) from None
+
+    @contextmanager
+    def transaction(self) -> Iterator[sqlite3.Connection]:
+        """Run one transaction, which excludes other threads and processes."""
+        try:
+            with self._lock, transaction(self._connection):
+                yield self._connection
+        except sqlite3.Error as cause:
+            raise self._named(cause) from None
+
+    def query(self, statement: str, *values: object) -> list[Any]:
+        """Run one statement, and return its rows."""
+        try:
+            with self._lock:
+                return self._connection.execute(statement, values).fetchall()
+        except sqlite3.Error as cause:
+            raise self._named(cause) from None
+
+    def close(self) -> None:
+        """Wait for the running transaction and close the file."""
+        with self._lock:
+            self._connection.close()
+
+    def _named(self, cause: Exception) -> Exception:
+        return cause if self._error is None else self._error(cause)
 
 
 def create_private(path: Path, *, follow_symlinks: bool = True) -> None:

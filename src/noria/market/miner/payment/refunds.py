@@ -15,6 +15,7 @@ from typing import Final
 import structlog
 
 from noria.bindings.access import ChainAccess, ChainAccessError, Head
+from noria.bindings.following import on_each_head
 from noria.bindings.market.calls import close_call, refund_call
 from noria.bindings.market.job_on_chain import REFUND_TURN_BLOCKS, JobOnChain, read_job_on_chain
 from noria.bindings.market.values import JobState, MarketRules
@@ -37,8 +38,6 @@ GIFT_SECONDS: Final = 3_600.0
 """For jobs that paid it too little, a miner spends an hour at most the floor price of one core-second."""
 CURRENT_SECONDS: Final = 60.0
 """A node whose head is older is catching up, and would send calls that others have long made."""
-HEAD_SECONDS: Final = 30.0
-PAUSE_SECONDS: Final = 1.0
 
 _log = structlog.get_logger(__name__)
 
@@ -81,14 +80,12 @@ class RefundDuty:
 
     async def run(self) -> None:
         """Step at each new block, until cancelled."""
-        number = -1
-        while True:
-            try:
-                number = (await self._access.wait_head(number, HEAD_SECONDS)).number
-                await self.step()
-            except ChainAccessError as error:
-                _log.info("refunds_later", reason=str(error))
-                await asyncio.sleep(PAUSE_SECONDS)
+        await on_each_head(
+            self._access,
+            lambda _: self.step(),
+            on_error=lambda error: _log.info("refunds_later", reason=str(error)),
+            retry_blocks=1,
+        )
 
     async def step(self) -> None:
         """Look at the jobs that may be due, and end those whose turn is this miner's."""
