@@ -13,7 +13,8 @@ import typer
 
 import noria
 from noria.cli.main import app
-from noria.node.config import ENVIRONMENT_PREFIX, NodeConfig
+from noria.node.config import NodeConfig
+from noria.node.config_sources import ENVIRONMENT_PREFIX
 
 
 def commands() -> str:

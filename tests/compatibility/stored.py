@@ -29,7 +29,7 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.miner.storage.journal import open_journal
 from noria.market.requester.journal import JobJournal
 from noria.network.transport import peer_id
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from noria.node.storage.bls_keystore import read_keystore, read_password_file
 from noria.node.storage.node_folder import NodeFolder

@@ -11,7 +11,7 @@ import pytest
 from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from noria.oracle.hub.views import read_feeds
 from tests.client.runtime import python_runtime

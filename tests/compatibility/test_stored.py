@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from noria.work.functions import capture, decode_result
 from tests.cli.command import noria, rpc

@@ -33,7 +33,7 @@ from noria.hosting.hub.views import read_app
 from noria.hosting.machine import Write, step
 from noria.hosting.messages import decode
 from noria.hosting.runner import Runner
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from noria.node.storage.node_folder import NodeFolder
 from tests.cli.command import noria

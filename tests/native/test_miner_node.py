@@ -22,7 +22,7 @@ from noria.native.machine import JailUnavailable
 from noria.native.outputs import split_output
 from noria.network.peers import PeerId
 from noria.network.transport import Request
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.full import FullNode
 from noria.node.services import native
 from noria.node.services.market import unlock_account

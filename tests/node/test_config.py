@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from noria.node.config import NodeConfig, load_config
+from noria.node.config import NodeConfig
+from noria.node.config_sources import load_config
 from noria.node.errors import InvalidConfiguration
 
 

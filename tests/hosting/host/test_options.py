@@ -11,7 +11,8 @@ from noria.execution.contract import Hosting
 from noria.hosting import messages
 from noria.hosting.hub import views
 from noria.hosting.protocol import app_protocol
-from noria.node.config import NodeConfig, load_config
+from noria.node.config import NodeConfig
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import load_network
 from noria.node.errors import InvalidConfiguration
 from noria.primitives.addresses import checksum_address

@@ -11,7 +11,7 @@ from examples.render.scene import Tile, noria
 from noria.chain.work_archive import WorkArchive
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.parameters import DEVNET
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet import tiles
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry, has_network, load_network

@@ -37,7 +37,7 @@ from noria.network.config import TransportConfig
 from noria.network.errors import RequestRefused
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.creation import NetworkPlan, make_network
 from noria.node.devnet.layout import Network
 from noria.node.devnet.tiles import miner_inputs, module

@@ -9,7 +9,8 @@ from typing import Annotated, Any
 
 import typer
 
-from noria.node.config import RELAY_MODES, NodeConfig, Setting, check_start, load_config
+from noria.node.config import RELAY_MODES, NodeConfig, check_start
+from noria.node.config_sources import Setting, load_config
 from noria.node.errors import InvalidConfiguration, InvalidSetting
 from noria.primitives.errors import BadArgument, bad_argument
 

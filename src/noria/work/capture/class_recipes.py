@@ -17,7 +17,8 @@ from typing import Any, Final
 
 from noria.work import class_guest
 from noria.work.capture.origins import attribute_of
-from noria.work.capture.recipes import Recipe, guest_function, is_standard, plain_value
+from noria.work.capture.recipes import Recipe, guest_function, is_standard
+from noria.work.capture.reduction import plain_value
 from noria.work.guest.encoder import SCALARS
 from noria.work.guest.kinds import HEAP_TYPE, is_ordinary
 

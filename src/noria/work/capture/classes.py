@@ -18,7 +18,8 @@ from noria.work.capture.class_recipes import (
     is_method,
 )
 from noria.work.capture.data_writer import hidden_attributes
-from noria.work.capture.functions import annotations_by_value, is_users
+from noria.work.capture.dependencies import is_users
+from noria.work.capture.functions import annotations_by_value
 from noria.work.capture.origins import (
     CannotTravel,
     Origin,

@@ -14,7 +14,7 @@ from noria.primitives.syntax import parse_quietly
 from noria.work.capture.analysis import clocks
 from noria.work.capture.analysis.edits import has_other_order, ordered_names, orders_data
 from noria.work.capture.analysis.warnings import EVALUATORS, Risk, has_hash
-from noria.work.capture.functions import is_users
+from noria.work.capture.dependencies import is_users
 from noria.work.capture.graph import FunctionCapture
 from noria.work.capture.source import FunctionSource, function_source
 from noria.work.capture.state.survey import Source

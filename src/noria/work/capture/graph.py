@@ -35,13 +35,8 @@ from noria.work.capture.analysis import edits
 from noria.work.capture.buffers import Buffers
 from noria.work.capture.classes import add_class_metadata, visit_class
 from noria.work.capture.data_writer import CyclicValue, DataWriter, Seen, SharingWriter
-from noria.work.capture.functions import (
-    PLAIN_MODULES,
-    add_checks,
-    add_function_metadata,
-    bind,
-    visit_function,
-)
+from noria.work.capture.dependencies import PLAIN_MODULES, bind
+from noria.work.capture.functions import add_checks, add_function_metadata, visit_function
 from noria.work.capture.libraries import floating_point_checks, relocated, visit_library_object
 from noria.work.capture.origins import (
     CannotTravel,
@@ -58,6 +53,7 @@ from noria.work.capture.origins import (
 )
 from noria.work.capture.pickled import Pickled, visit_pickled
 from noria.work.capture.recipes import Recipe, StepRef
+from noria.work.capture.reduction import reduce_object
 from noria.work.capture.science_writer import ScienceWriter
 from noria.work.capture.source import base_name
 from noria.work.capture.state.callers import callers_attributes
@@ -445,7 +441,7 @@ class FunctionCapture:
         kind = type(value)
         if not kind.__flags__ & HEAP_TYPE and origin_of(kind.__module__, self.guest) is not Origin.RUNTIME:
             return None
-        recipe = recipes.reduce_object(value)
+        recipe = reduce_object(value)
         return None if recipe is None else self.call(value, recipe, needed_by)
 
     def _may_vanish(self, value: object) -> bool:

@@ -14,7 +14,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.work.capture.analysis.state import Sign
-from noria.work.capture.functions import bind, is_users
+from noria.work.capture.dependencies import bind, is_users
 from noria.work.capture.origins import CannotTravel, Origin, origin_of, science_packages
 from noria.work.capture.state.survey import Survey, attempt, is_new
 

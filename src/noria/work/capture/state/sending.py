@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from noria.work import state_guest
 from noria.work.capture.analysis.state import ENVIRONMENT, Sign
-from noria.work.capture.functions import bind
+from noria.work.capture.dependencies import bind
 from noria.work.capture.state.caches import send_caches
 from noria.work.capture.state.computed_names import (
     LABEL,
