@@ -52,7 +52,7 @@ SETUP: Final = frozenset({"env", "initializer", "initargs"})
 USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
 
 
-class InvalidSetting(TypeError, Error):
+class InvalidSetting(Error, TypeError):
     """A setting of the backend is unknown, or given in the wrong place."""
 
 

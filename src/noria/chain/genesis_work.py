@@ -19,7 +19,7 @@ from noria.work.units.receipts import Receipt
 from noria.work.workers import ProgramSource, WorkerPool
 
 
-class UnusableWork(ValueError, Error):
+class UnusableWork(Error, ValueError):
     """The units would carry no weight."""
 
 

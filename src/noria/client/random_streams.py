@@ -38,7 +38,7 @@ class UnrepeatableRandomNumbers(UserWarning):
     """A program's random numbers depend on a fuel limit that the executor chose while it ran."""
 
 
-class TooFewStreams(ValueError, Error):
+class TooFewStreams(Error, ValueError):
     """A program's fuel limit is too low to give a further equal input its own random numbers."""
 
 

@@ -39,7 +39,7 @@ OUTPUT_BYTES_MAX: Final = 1 << 20
 REPLICAS_MAX: Final = 64
 
 
-class InvalidReceiptFile(ValueError, Error):
+class InvalidReceiptFile(Error, ValueError):
     """A receipt file is malformed or fails verification; the message gives the reason."""
 
 

@@ -41,7 +41,7 @@ CHANGE_REMEDY: Final = (
 )
 
 
-class CannotLoad(pickle.UnpicklingError, Error):
+class CannotLoad(Error, pickle.UnpicklingError):
     """A `Remote` cannot be unpickled in this process. The message says why."""
 
 

@@ -39,7 +39,7 @@ CERTIFICATE_BYTES_MAX: Final = PROOF_BYTES_MAX + (2 + CHUNKS_MAX) * HASH_BYTES +
 """Maximum encoded size of a certificate."""
 
 
-class CertificateError(ValueError, Error):
+class CertificateError(Error, ValueError):
     """A certificate does not prove the work that the draw selects. Base class of the errors below."""
 
 

@@ -16,7 +16,7 @@ from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 
-class ForeignVote(ValueError, Error):
+class ForeignVote(Error, ValueError):
     """A vote in a block matches neither the current nor the previous epoch's tally on this chain."""
 
 

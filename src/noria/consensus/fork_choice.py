@@ -17,7 +17,7 @@ KNOWN_EPOCHS: Final = 2
 """Epochs after which a chain that lacks a known justified checkpoint is abandoned (protocol 4.7)."""
 
 
-class UnknownAncestor(LookupError, Error):
+class UnknownAncestor(Error, LookupError):
     """The requested ancestor is not among the known blocks."""
 
 

@@ -27,7 +27,7 @@ GENESIS_TAG: Final = b"noria/genesis/1"
 NAME_BYTES_MAX: Final = 64
 
 
-class InvalidGenesis(ValueError, Error):
+class InvalidGenesis(Error, ValueError):
     """A genesis field is invalid. The one-line message names the field and the reason."""
 
 

@@ -23,7 +23,7 @@ BLOOM_BYTES: Final = 256
 EXTRA_DATA_BYTES_MAX: Final = 32
 
 
-class PayloadError(ValueError, Error):
+class PayloadError(Error, ValueError):
     """A payload does not match its envelope. Base class of the errors below."""
 
 

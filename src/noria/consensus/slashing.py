@@ -36,7 +36,7 @@ _PROPOSALS: Final = 1
 _VOTES: Final = 2
 
 
-class EvidenceError(ValueError, Error):
+class EvidenceError(Error, ValueError):
     """Evidence does not prove a punishable offence. Base class of the errors below."""
 
 

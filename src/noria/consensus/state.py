@@ -21,7 +21,7 @@ from noria.primitives.types import (
 from noria.work.units.batches import BatchCommitment
 
 
-class InvalidState(ValueError, Error):
+class InvalidState(Error, ValueError):
     """No sequence of valid blocks produces this state: the store or the contracts are damaged."""
 
 

@@ -35,7 +35,7 @@ SIGNED_VOTE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + ADDRESS_BYTES + BLS_SIGNA
 AGGREGATE_BYTES_MAX: Final = 2 * (HASH_BYTES + 12) + BITFIELD_BYTES_MAX + BLS_SIGNATURE_BYTES + 16
 
 
-class VoteError(ValueError, Error):
+class VoteError(Error, ValueError):
     """A vote is invalid. Base class of the errors below."""
 
 

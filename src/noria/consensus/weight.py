@@ -25,11 +25,11 @@ GAP_SHARE: Final = 4
 """On a halted chain, the bonds share an extra ``1 / GAP_SHARE`` of the weight: a fifth of the new total."""
 
 
-class InvalidSnapshot(ValueError, Error):
+class InvalidSnapshot(Error, ValueError):
     """Snapshot rows are unordered, duplicated, without weight or inconsistent."""
 
 
-class TooManyMiners(ValueError, Error):
+class TooManyMiners(Error, ValueError):
     """More rows than ``MAX_MINERS``."""
 
 

@@ -29,7 +29,7 @@ _SHORT: Final = 56
 """RLP encodes lengths from this value on in separate bytes."""
 
 
-class InvalidMessage(ValueError, Error):
+class InvalidMessage(Error, ValueError):
     """The bytes do not encode the expected message. Base class of the errors below."""
 
 

@@ -17,7 +17,7 @@ Field = Mapping[str, Any]
 """A parameter in an ABI: its ``name``, its ``type``, and the ``components`` of a struct."""
 
 
-class AbiError(ValueError, Error):
+class AbiError(Error, ValueError):
     """A value does not fit its type, or encoded data is malformed."""
 
 

@@ -12,9 +12,9 @@ class ChainStopped(Error):
         super().__init__("the chain has been stopped")
 
 
-class InvalidTimestamp(ValueError, Error):
+class InvalidTimestamp(Error, ValueError):
     """A block timestamp is out of range. The message gives the value and the limit."""
 
 
-class TransactionNotMined(TimeoutError, Error):
+class TransactionNotMined(Error, TimeoutError):
     """A transaction was not mined in time. The message gives its hash and the timeout."""

@@ -33,7 +33,7 @@ signer: Final = lru_cache(maxsize=1024)(signer_of)
 """`signer_of` with a cache, because messages repeat their signatures."""
 
 
-class InvalidCertificate(ValueError, Error):
+class InvalidCertificate(Error, ValueError):
     """The bytes are not a head that all its members have signed."""
 
 

@@ -36,7 +36,7 @@ _Small: TypeAlias = Annotated[bytes, Meta(max_length=4096)]
 _Text: TypeAlias = Annotated[str, Meta(max_length=4096)]
 
 
-class MalformedAppMessage(ValueError, Error):
+class MalformedAppMessage(Error, ValueError):
     """The bytes are not a message of the hosting protocol."""
 
 

@@ -46,7 +46,7 @@ SERVE: Final = "import noria_adapter.main\nnoria_adapter.main.serve()"
 """The code that answers one request in the start-up's image. It ends with `os._exit`."""
 
 
-class InvalidVersion(ValueError, Error):
+class InvalidVersion(Error, ValueError):
     """A folder is not a version of an application."""
 
 

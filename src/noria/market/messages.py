@@ -617,7 +617,7 @@ _ANSWERS: Final[msgspec.msgpack.Decoder[WorkAnswer]] = msgspec.msgpack.Decoder(W
 _PARTIALS: Final = msgspec.msgpack.Decoder(Partial)
 
 
-class MalformedWorkMessage(ValueError, Error):
+class MalformedWorkMessage(Error, ValueError):
     """The bytes are not a valid work message, or the message exceeds a limit."""
 
 

@@ -54,7 +54,7 @@ VariableName: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00=]+\Z")]
 Argument: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00]*\Z")]
 
 
-class InvalidCall(ValueError, Error):
+class InvalidCall(Error, ValueError):
     """A native unit's header breaks the format or one of its limits."""
 
 

@@ -23,7 +23,7 @@ _HEAD: Final = struct.Struct(">QI32s")
 _CURVE_ORDER: Final = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 
 
-class InvalidReport(ValueError, Error):
+class InvalidReport(Error, ValueError):
     """A report or an observation is malformed, or the hub would not count it."""
 
 

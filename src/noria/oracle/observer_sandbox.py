@@ -52,7 +52,7 @@ _FAULTS: Final = (
 )
 
 
-class CannotObserve(RuntimeError, Error):
+class CannotObserve(Error, RuntimeError):
     """The fault lies with this machine. A reporter signs nothing, because others may get a value."""
 
 

@@ -30,7 +30,7 @@ RecordedPage = tuple[int, int, bytes, str, bytes, bytes]
 """Status, date, content, URL, hash of the certificate, evidence."""
 
 
-class InvalidRecord(ValueError, Error):
+class InvalidRecord(Error, ValueError):
     """Bytes are not a record, or not the record of the observation that is being checked."""
 
 

@@ -28,7 +28,7 @@ _RETURN_REST: Final = bytes.fromhex("600b380380600b5f395ff3")
 """Code that returns the bytes after it, as in `OracleHub`."""
 
 
-class InvalidAnswer(ValueError, Error):
+class InvalidAnswer(Error, ValueError):
     """No panel could give this result for this source."""
 
 

@@ -37,7 +37,7 @@ TRY_DELAYS_SECONDS: Final = (0, 10, 60)
 _SOURCE_TERMS: Final = struct.Struct(">22sBBQ20s12s")
 
 
-class InvalidTerms(ValueError, Error):
+class InvalidTerms(Error, ValueError):
     """The hub would refuse these terms."""
 
 

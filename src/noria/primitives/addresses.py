@@ -9,7 +9,7 @@ from noria.primitives.hexes import parse_data
 from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, UINT64_MAX, Address, Hash32
 
 
-class WrongChecksum(ValueError, Error):
+class WrongChecksum(Error, ValueError):
     """A mixed-case address fails its EIP-55 checksum, probably because of a typing error."""
 
 

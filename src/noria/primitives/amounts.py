@@ -23,7 +23,7 @@ _AMOUNT = re.compile(r"(0|[1-9][0-9]*)(?:\.([0-9]+))? ?([A-Za-z]*)")
 _UNITS: Final[dict[str, Unit]] = {unit.lower(): unit for unit in DECIMALS}
 
 
-class InvalidAmount(ValueError, Error):
+class InvalidAmount(Error, ValueError):
     """Base class of the errors for invalid amounts."""
 
 

@@ -19,7 +19,7 @@ _DIGITS = re.compile(r"[0-9a-fA-F]+")
 _SHOWN_CHARACTERS = 40
 
 
-class InvalidHex(ValueError, Error):
+class InvalidHex(Error, ValueError):
     """Base class of the errors for invalid hexadecimal text."""
 
 

@@ -31,7 +31,7 @@ _SUMS: Final = struct.Struct(">32xQQ")
 _PAIR_BYTES: Final = 2 * NODE_BYTES
 
 
-class SumTreeError(ValueError, Error):
+class SumTreeError(Error, ValueError):
     """Base class of the errors for invalid trees and paths."""
 
 

@@ -13,7 +13,7 @@ LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 """Always accepted in the ``Host`` header. Other names must be configured, to prevent DNS rebinding."""
 
 
-class InvalidRpcConfig(ValueError, Error):
+class InvalidRpcConfig(Error, ValueError):
     """An RPC server setting has an invalid value."""
 
 

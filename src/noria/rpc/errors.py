@@ -31,7 +31,7 @@ class RpcError(Error):
         self.data = data
 
 
-class ParamError(ValueError, Error):
+class ParamError(Error, ValueError):
     """An argument is invalid for its type. The dispatcher adds the argument's position."""
 
 

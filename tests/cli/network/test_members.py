@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from noria.cli.mining.native import NativeOptions
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.errors import InvalidConfiguration
 from noria.operate.miner.folder import read_account
 from noria.operate.network.group.folder import load_member

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from noria.cli.mining.oracle import OracleOptions
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.node.devnet.settings import change_settings
 from noria.node.errors import InvalidConfiguration

@@ -16,7 +16,7 @@ class InputError(OperationError):
     """The input is unreadable or ambiguous. The message gives the location and the remedy."""
 
 
-class MalformedLine(ValueError, Error):
+class MalformedLine(Error, ValueError):
     """One line, row or element is invalid. The others are unaffected."""
 
 

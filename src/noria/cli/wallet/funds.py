@@ -8,7 +8,7 @@ from typing import Any
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, refund_seconds
 from noria.bindings.market.values import JobState
-from noria.bindings.market.views import UndecodableReturnData
+from noria.bindings.views import UndecodableReturnData
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
 from noria.client.stored_jobs.chain import warn_of_unread

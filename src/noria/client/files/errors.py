@@ -8,7 +8,7 @@ from noria.primitives.errors import Error
 from noria.work.functions import CannotTravel
 
 
-class FileChanged(RuntimeError, Error):
+class FileChanged(Error, RuntimeError):
     """A file changed or vanished while a call still needed it. `path` names it."""
 
     def __init__(self, path: Path | None) -> None:

@@ -32,7 +32,7 @@ TASK_PATHS: Final = {
 """Where the parts of a single task are in a unit's arguments."""
 
 
-class BlockEnded(RuntimeError, Error):
+class BlockEnded(Error, RuntimeError):
     """A `joblib.Parallel` was used after the end of its ``parallel_config`` block."""
 
 

@@ -314,7 +314,7 @@ class ChunkFuture(Future[Chunk]):
             self.set_running_or_notify_cancel()
 
 
-class UnexpectedChunk(ValueError, Error):
+class UnexpectedChunk(Error, ValueError):
     """A unit returned an impossible number of results, or no list of them."""
 
 

@@ -27,7 +27,7 @@ MINER_POINTER: Final = "local-miner"
 FILE_BYTES_MAX: Final = 1 << 20
 
 
-class NoNode(ValueError, Error):
+class NoNode(Error, ValueError):
     """No node is available; the message explains how to start one."""
 
 

@@ -15,7 +15,7 @@ WAIT_SECONDS: Final = 30.0
 _SOCKETS: Final = {"http": "ws", "https": "wss", "ws": "ws", "wss": "wss"}
 
 
-class InvalidUrl(ValueError, Error):
+class InvalidUrl(Error, ValueError):
     """Not the URL of a node."""
 
 

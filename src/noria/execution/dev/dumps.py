@@ -19,7 +19,7 @@ DUMP_BYTES_MAX: Final = 128 << 20
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 
 
-class InvalidDump(ValueError, Error):
+class InvalidDump(Error, ValueError):
     """A dump cannot be loaded. The message gives the reason."""
 
 

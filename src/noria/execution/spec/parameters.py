@@ -20,7 +20,7 @@ COURT_BLOCKS_MIN: Final = 32
 """Shortest phase of a case. It also applies to development networks, whose ``court_blocks`` is 16."""
 
 
-class InvalidParameters(ValueError, Error):
+class InvalidParameters(Error, ValueError):
     """A parameter is invalid. The one-line message gives its name, its value and the remedy."""
 
 

@@ -36,7 +36,7 @@ from noria.work.units.ids import BlobId, blob_id
 _BYTES_MAX: Final = VERSION_BYTES_MAX + STATE_BYTES_MAX + 3 * MANIFEST_BYTES_MAX
 
 
-class InvalidBackup(ValueError, Error):
+class InvalidBackup(Error, ValueError):
     """A file is not an unchanged backup by this account."""
 
 

@@ -45,7 +45,7 @@ _FAILED: Final = (500, 502)
 _REPEAT: Final = "You can repeat the command within a day: if it has taken effect, it does not run again"
 
 
-class InvalidCommand(ValueError, Error):
+class InvalidCommand(Error, ValueError):
     """A command line cannot be sent."""
 
 

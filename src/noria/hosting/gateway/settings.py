@@ -15,7 +15,7 @@ NAME: Final = re.compile(r"[a-z0-9-]{3,40}")
 _DOMAIN: Final = re.compile(r"([a-z0-9-]+\.)*[a-z][a-z0-9-]*")
 
 
-class InvalidGatewaySettings(ValueError, Error):
+class InvalidGatewaySettings(Error, ValueError):
     """A setting has an invalid value. The arguments are its name and the problem."""
 
 

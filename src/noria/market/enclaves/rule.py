@@ -26,7 +26,7 @@ RULES: Final = (
 )
 
 
-class InvalidRule(ValueError, Error):
+class InvalidRule(Error, ValueError):
     """A rule or its file is malformed, or a job's other options contradict it."""
 
 

@@ -17,7 +17,7 @@ RANGES_MAX: Final = 65_536
 _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[int, int]])
 
 
-class TooScattered(ValueError, Error):
+class TooScattered(Error, ValueError):
     """Adding a number would exceed `RANGES_MAX` ranges."""
 
 

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from noria.execution.accounts import Keystore
-from noria.node.config import load_config
+from noria.node.config_sources import load_config
 from noria.node.errors import InvalidConfiguration
 from noria.operate.miner.folder import ACCOUNT, known_folders, read_account
 from noria.primitives.errors import BadArgument, bad_argument

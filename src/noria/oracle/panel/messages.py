@@ -22,7 +22,7 @@ _Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]
 _Time: TypeAlias = Annotated[int, Meta(ge=0, le=TIME_MAX)]
 
 
-class MalformedOracleMessage(ValueError, Error):
+class MalformedOracleMessage(Error, ValueError):
     """The bytes are not a message of the oracle protocol."""
 
 

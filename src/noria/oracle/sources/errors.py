@@ -3,9 +3,9 @@
 from noria.primitives.errors import Error
 
 
-class InvalidSource(ValueError, Error):
+class InvalidSource(Error, ValueError):
     """A document does not describe a source. The message names the field and the remedy."""
 
 
-class InvalidArguments(ValueError, Error):
+class InvalidArguments(Error, ValueError):
     """Arguments are malformed, missing or unknown to the source."""

@@ -22,7 +22,7 @@ SECOND_TRY_SECONDS: Final = 1.1
 """Long enough for a clock in the text to change."""
 
 
-class SourceFailed(ValueError, Error):
+class SourceFailed(Error, ValueError):
     """Reporters would answer with an error."""
 
 

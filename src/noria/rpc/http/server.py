@@ -21,7 +21,7 @@ from noria.rpc.http.protocol import BoundedHttpProtocol
 _BACKLOG: Final = 1_024
 
 
-class CannotListen(OSError, Error):
+class CannotListen(Error, OSError):
     """The server cannot bind its address."""
 
 

@@ -37,7 +37,7 @@ __all__ = [
 ]
 
 
-class ArchiveTooLarge(ValueError, Error):
+class ArchiveTooLarge(Error, ValueError):
     """A function or call exceeds a size limit. The message gives the size and the limit."""
 
 

@@ -48,7 +48,7 @@ _HOME: Final = "noria_script"
 _RESULTS: Final = "noria_script_results"
 
 
-class ScriptError(ValueError, Error):
+class ScriptError(Error, ValueError):
     """A script cannot be sent. The message gives the location and a remedy."""
 
 

@@ -38,7 +38,7 @@ FOLDER_TAG: Final = b"noria/folder/1"
 _HEAD: Final = struct.Struct("<16sIB")
 
 
-class InvalidFolder(ValueError, Error):
+class InvalidFolder(Error, ValueError):
     """A manifest or a list of entries breaks the format or one of its limits."""
 
 

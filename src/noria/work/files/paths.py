@@ -14,7 +14,7 @@ RESERVED_NAMES: Final = ("tmp", "dev")
 SHOWN_CHARACTERS_MAX: Final = 200
 
 
-class InvalidPath(ValueError, Error):
+class InvalidPath(Error, ValueError):
     """A path breaks a rule, alone or beside the other paths."""
 
     def __init__(self, path: bytes, reason: str) -> None:

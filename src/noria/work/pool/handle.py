@@ -46,7 +46,7 @@ OnOutput = Callable[[int, bytes, int], object]
 """Receives the offset and bytes of a running unit's new output, and the fuel used before that write."""
 
 
-class ProgramMissing(ValueError, Error):
+class ProgramMissing(Error, ValueError):
     """The module or a blob of a `ProgramSource` is missing or does not match its id."""
 
 

@@ -36,19 +36,19 @@ ATTEMPTS: Final = 2
 STAGES_BY_INTEREST: Final = ("compiling", "instrumenting", "loading", "waiting")
 
 
-class InputTooLarge(ValueError, Error):
+class InputTooLarge(Error, ValueError):
     """A unit's input exceeds the workers' size limit."""
 
 
-class QueueFull(RuntimeError, Error):
+class QueueFull(Error, RuntimeError):
     """The queue is full. Retry after some units have finished."""
 
 
-class PoolClosed(RuntimeError, Error):
+class PoolClosed(Error, RuntimeError):
     """The pool accepts no more units."""
 
 
-class PoolForked(RuntimeError, Error):
+class PoolForked(Error, RuntimeError):
     """A forked process tried to use its parent's pool."""
 
 

@@ -44,7 +44,7 @@ NO_CACHE: Final = (
 NO_FILES: Final = "a call runs in a sandbox and sees only the files that travel with it"
 
 
-class MalformedResult(ValueError, Error):
+class MalformedResult(Error, ValueError):
     """A unit's output is not a valid result of a Python function."""
 
 

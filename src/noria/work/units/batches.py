@@ -50,7 +50,7 @@ PROOF_BYTES_MAX: Final = RECEIPT_BYTES + PATH_NODES_MAX * NODE_BYTES
 """Maximum size of an encoded proof."""
 
 
-class BatchError(ValueError, Error):
+class BatchError(Error, ValueError):
     """Base class of errors for invalid batches and proofs."""
 
 

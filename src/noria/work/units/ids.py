@@ -25,11 +25,11 @@ UNIT_TAG: Final = b"noria/unit/1"
 _UNIT: Final = struct.Struct(">12s32s32sQ")
 
 
-class InvalidId(ValueError, Error):
+class InvalidId(Error, ValueError):
     """A value is not a valid id."""
 
 
-class InvalidFuelLimit(ValueError, Error):
+class InvalidFuelLimit(Error, ValueError):
     """A fuel limit does not fit in 64 bits."""
 
 

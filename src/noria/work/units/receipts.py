@@ -48,7 +48,7 @@ class Status(IntEnum):
     OUTPUT_LIMIT = 5
 
 
-class ReceiptError(ValueError, Error):
+class ReceiptError(Error, ValueError):
     """Base class of errors for malformed receipts and invalid claims."""
 
 

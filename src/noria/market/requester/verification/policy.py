@@ -23,7 +23,7 @@ SAMPLE_MAX: Final = 0.5
 """Largest sample that `choose` picks."""
 
 
-class ConfidenceUnreachable(ValueError, Error):
+class ConfidenceUnreachable(Error, ValueError):
     """No policy within the limits reaches the requested confidence."""
 
 
