@@ -144,14 +144,15 @@ class TestCalls:
             next(executor.map(tasks.spin, [10**12] * 6, timeout=0.01, chunksize=chunksize))
         assert executor.submit(abs, -1).result(PATIENCE) == 1
 
-    def test_a_map_copies_its_function_after_it_has_read_the_items(self, executor):
-        table = {}
+    def test_only_a_local_map_copies_its_function_before_it_reads_the_items(self, executor):
+        table = {"a": "before"}
 
         def keys():
-            table["a"] = 1
             yield "a"
+            table["a"] = "after"
 
-        assert list(executor.map(lambda key: table.get(key, 0), keys())) == [1]
+        expected = "before" if isinstance(executor, LocalExecutor) else "after"
+        assert list(executor.map(lambda key: table[key], keys())) == [expected]
 
     def test_sizes_and_functions_are_checked_at_once(self, executor):
         with pytest.raises(ValueError, match=r"chunksize must be >= 1\."):

@@ -16,6 +16,8 @@ F_co = TypeVar("F_co", bound=Future[Any], covariant=True)
 
 Items: TypeAlias = list[tuple[Any, ...]]
 """The arguments of consecutive calls of a map."""
+ReadItems: TypeAlias = Callable[[], Items]
+"""Returns a map's items, or none if it consumes them lazily. Only the first call runs the iterables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,5 +107,9 @@ class Backend(Protocol[F_co]):
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
 
-    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
-        """Begin a ``map``, and copy its function. `items` is empty if the map consumes them lazily."""
+    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+        """Begin a ``map``, and copy its function.
+
+        A generator of items may change the function's state. Results and unit ids thus depend on whether the
+        backend reads the items before it copies the function, or afterwards.
+        """

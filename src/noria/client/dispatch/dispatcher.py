@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Generic, TypeVar
 
 from noria.client.dispatch.backend import Backend, Items, MapPlan, MapUnit
@@ -61,8 +62,13 @@ class Dispatcher(Generic[F]):
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         items = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
-        known = [] if is_lazy else list(items)
-        plan = self._backend.plan_map(fn, known, chunksize)
+
+        @cache
+        def read_items() -> Items:
+            return [] if is_lazy else list(items)
+
+        plan = self._backend.plan_map(fn, read_items, chunksize)
+        known = read_items()
         files = MapFiles(self.calls.files, fn, kind_of(fn), items if is_lazy else known)
         self.calls.counter.expect(len(known))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
@@ -68,11 +68,12 @@ class LocalBackend:
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``. This backend does not size chunks, so it needs a `chunksize`."""
         assert chunksize is not None
-        function = self.sandbox.prepare_map(fn, items, chunksize)
+        function = self.sandbox.prepare_map(fn, chunksize)
         self._program(function.name, function.runtime)
+        function.begin_map(read_items())
 
         def start(unit: MapUnit) -> CallFuture[Any]:
             call = function.chunk(unit.calls, unit.first, chunksize)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.files.unit_files import UnitFiles
@@ -56,9 +56,11 @@ class NetworkBackend:
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
-        function = self.sandbox.prepare_map(fn, items, chunksize)
+        items = read_items()
+        function = self.sandbox.prepare_map(fn, chunksize)
+        function.begin_map(items)
         if function.runtime != STANDARD.runtime:
             self.inputs.require(function.name, function.runtime, function.libraries)
         if chunksize is not None:

@@ -51,11 +51,7 @@ class SandboxCalls:
         """Copy a function for single calls."""
         return PreparedFunction(fn, self.choice, streams=self.streams)
 
-    def prepare_map(
-        self, fn: Callable[..., Any], items: list[tuple[Any, ...]], chunksize: int | None
-    ) -> PreparedFunction:
+    def prepare_map(self, fn: Callable[..., Any], chunksize: int | None) -> PreparedFunction:
         """Copy a function for a map, with the code that runs a chunk of its calls."""
         caller = CALL_ISOLATED if chunksize is None else CALL_EACH if chunksize > 1 else None
-        function = PreparedFunction(fn, self.choice, caller, self.streams)
-        function.begin_map(items)
-        return function
+        return PreparedFunction(fn, self.choice, caller, self.streams)

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.unit_files import UnitFiles
@@ -130,8 +130,9 @@ class NativeBackend:
 
         return CallPlan(self.native.seeded(fn), self.native.prepare, start)
 
-    def plan_map(self, fn: Callable[..., Any], items: Items, chunksize: int | None) -> MapPlan:
+    def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
+        items = read_items()
         name = name_of(fn)
         kind = kind_of(fn)
         encode = self.native.prepare_map(fn, items, chunksize)
