@@ -71,7 +71,7 @@ class _AuditedMap:
         """Replace the records of banned miners; return the lines that are left without one."""
         lines = self._lines
         counts = self._lines.counts
-        banned = {each.miner for each in self._job.view().places if each.state == "banned"}
+        banned = {each.miner for each in self._job.view().assignments if each.state == "banned"}
         records = {}
         while self._reruns:
             future = self._reruns.popleft()

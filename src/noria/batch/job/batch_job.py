@@ -75,6 +75,6 @@ def stage_of(job: JobHandle) -> str:
     view = job.view()
     if view.state != "running":
         return view.state
-    if any(assignment.upload_bytes for assignment in view.places) and (note := progress_note(view)):
+    if any(assignment.upload_bytes for assignment in view.assignments) and (note := progress_note(view)):
         return note
-    return count_of(sum(assignment.state == "ready" for assignment in view.places), "miner")
+    return count_of(sum(assignment.state == "ready" for assignment in view.assignments), "miner")

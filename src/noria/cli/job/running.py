@@ -167,7 +167,7 @@ def costs(view: JobView) -> dict[str, Any]:
                 "fuel": assignment.fuel,
                 "earned_wei": assignment.earned,
             }
-            for assignment in view.places
+            for assignment in view.assignments
         ],
     } | ({"verified": False} if view.is_native else {})
 
@@ -177,7 +177,7 @@ def summary(view: JobView) -> str:
     if view.job is None:
         is_opening = view.state == "opening"
         return OPENING_MAY_COME if is_opening else "no job was opened, and nothing was spent"
-    worked = sum(assignment.done > 0 for assignment in view.places)
+    worked = sum(assignment.done > 0 for assignment in view.assignments)
     line = (
         f"job {view.job} is {view.state}: {count_of(view.done, 'unit')} by {count_of(worked, 'miner')}, "
         f"{view.fuel:,} fuel, {short_amount(int(view.spent))} of {short_amount(int(view.budget))} spent"

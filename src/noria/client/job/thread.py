@@ -339,7 +339,7 @@ class JobThread:
 
     def usual_price(self) -> int:
         """Return wei per fuel, including the royalty: the mean of this job's miners, or else the floor."""
-        prices = [int(assignment.price) for assignment in self.view().places]
+        prices = [int(assignment.price) for assignment in self.view().assignments]
         if prices:
             return round(sum(prices) / len(prices))
         return self._threads.ask(self._connected.floor_price(), CONNECT_SECONDS) + self.royalty()

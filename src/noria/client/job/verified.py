@@ -124,7 +124,7 @@ class VerifiedJob:
             price=self.thread.usual_price(),
             replicas=policy.replicas,
             audit=policy.audit,
-            workers=sum(assignment.workers for assignment in self.thread.view().places),
+            workers=sum(assignment.workers for assignment in self.thread.view().assignments),
         )
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:

@@ -133,7 +133,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
             "problem": view.problem,
             "places": [
                 {
-                    "k": assignment.k,
+                    "k": assignment.index,
                     "miner": assignment.miner,
                     "state": assignment.state,
                     "reason": assignment.reason,
@@ -144,7 +144,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
                     "earned_wei": assignment.earned,
                     "paid_wei": assignment.paid,
                 }
-                for assignment in view.places
+                for assignment in view.assignments
             ],
         }
     return answer

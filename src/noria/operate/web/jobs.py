@@ -235,9 +235,9 @@ def _forecast(stored: StoredJob) -> dict[str, Any]:
     if view is None or not view.done or job_store.display_state(stored) != "running":
         return {"seconds_left": None, "expected_wei": None}
     left = max(view.units - view.done - view.failed - view.stopped, 0)
-    rate = sum(each.units_per_second for each in view.places if each.state == "ready")
+    rate = sum(each.units_per_second for each in view.assignments if each.state == "ready")
     # Results that still wait for a replica are paid for already, so count results instead of units.
-    results = max(sum(each.done for each in view.places), 1)
+    results = max(sum(each.done for each in view.assignments), 1)
     missing = min(max((view.done + left) * view.replicas - results, 0), left * view.replicas)
     return {
         "seconds_left": round(missing / rate) if rate else None,
