@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from noria.bindings.access import CallReverted, Head
+from noria.bindings.access import CallReverted, ChainAccessError, Head
 from noria.bindings.market.events import Opened
 from noria.bindings.market.values import Job, JobState, MarketRules
 from noria.client.job import recovery
@@ -372,3 +372,18 @@ async def test_an_opening_is_found_however_long_ago_it_was(
     [done] = await close_orphaned_jobs(access, WALLET, journal)
     assert (done.number, done.state, chain.calls) == (7, "closed", ["refund"])
     assert chain.searched == [(70_001, 120_000), (20_001, 70_000), (0, 20_000)]
+
+
+async def test_an_opening_in_removed_blocks_is_not_given_up(
+    monkeypatch: pytest.MonkeyPatch, journal: JobJournal
+) -> None:
+    class PrunedChain(Chain):
+        async def logs(self, addresses: Any, topics: Any, first: int, last: int) -> list[Any]:
+            removed = ChainAccessError("this node keeps blocks from 15")
+            removed.oldest_block = 15
+            if first < removed.oldest_block:
+                raise removed
+            return []
+
+    chain = PrunedChain(a_job(JobState.OPEN))
+    assert await tidy(monkeypatch, journal, chain, number=None) == ("opening", [])

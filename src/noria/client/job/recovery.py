@@ -223,6 +223,7 @@ async def _find(access: RequesterAccess, stored: StoredJob) -> Job | None:
     if isinstance(access, TrailingAccess):
         return await _scan(access, key, sent)
     topics = ([OPENED_TOPIC], None, [address_topic(stored.requester)])
+    # Removed blocks must raise. `logs.pages` skips them, so the job would count as never opened.
     while last >= max(0, sent):
         first = max(0, sent, last - LOG_BLOCKS + 1)
         for log in reversed(await access.logs([JOB_MARKET], topics, first, last)):
