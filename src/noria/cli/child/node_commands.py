@@ -168,6 +168,6 @@ def retire(
         async with connected(parent, pays=True, child=child) as access:
             known = find_child(access.genesis_root, child)
             retired = await child_roles.retire(access, known, key, data_dir, print_step)
-            return describe_retirement(known, key.address, retired, (await access.head()).base_fee)
+            return await describe_retirement(access, known, key.address, retired)
 
     return child_server.run(resign(), log_level)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.childchain.client.forcing import USUAL_ROOM
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import print_step
@@ -27,8 +28,8 @@ def announcing_server(serving: Serving, data_dir: Path | None) -> ChildServer:
     return ChildServer(serving.listening(), data_dir, print_step, announce)
 
 
-def describe_retirement(
-    child: KnownChild, address: Address, retired: Retirement | None, base_fee: int
+async def describe_retirement(
+    access: ChainAccess, child: KnownChild, address: Address, retired: Retirement | None
 ) -> Output:
     """Say what a former operator has on both chains."""
     account = checksum_address(address)
@@ -42,6 +43,10 @@ def describe_retirement(
         return Output("", fields)
     lines = [f"Retired from {child.label}: {account} has {exact_amount(retired.balance)}"]
     if retired.remaining:
+        try:
+            base_fee = (await access.head()).base_fee
+        except ChainAccessError as error:  # The bond has returned, and a repeated command would not say so.
+            return Output(lines[0], fields, failure=error)
         lines.append(remainder(retired.remaining, base_fee, child.reference))
     return Output("\n".join(lines), fields)
 
