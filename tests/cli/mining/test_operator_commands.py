@@ -7,6 +7,7 @@ import dataclasses
 import json
 import os
 import shutil
+import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -261,6 +262,23 @@ def test_resume_tells_programs_whether_the_miner_was_paused(run: Run, tmp_path: 
     for was_paused in (True, False):
         done = run("miner", "resume", "--dir", home.path, "--no-top-up", "--json")
         assert json.loads(done.stdout) == {"was_paused": was_paused, "added_wei": "0"}
+
+
+def test_ctrl_c_during_the_decryption_keeps_the_pause(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with MineFolder(tmp_path / "miner") as home:
+        secret = home.identity().account.secret
+    home.node.mkdir()
+    (home.node / PAUSE_FILE).touch()
+
+    def unlock(*_: object) -> bytes:
+        signal.raise_signal(signal.SIGINT)
+        return secret
+
+    monkeypatch.setattr(Keystore, "unlock", unlock)
+    assert run("miner", "resume", "--dir", home.path, "--no-top-up").returncode == 130
+    assert (home.node / PAUSE_FILE).exists()
 
 
 def test_a_value_to_update_must_be_given(run: Run) -> None:

@@ -12,7 +12,7 @@ import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
 from noria.cli.shared.command import command
-from noria.cli.shared.output import Output, note, warn
+from noria.cli.shared.output import Output, interruptible, note, warn
 from noria.datasets.arguments import describe_arguments, describe_choices
 from noria.datasets.errors import DataError
 from noria.datasets.owner.access_log import (
@@ -81,7 +81,7 @@ async def release(
     if request is None and (withhold or decision.reason):
         raise BadArgument(f"name the request to decide on: `noria data release {name}` lists them")
     folder = await open_folder(name, options)
-    with closing(folder.database()) as database, bad_argument(DataError):
+    with interruptible(), closing(folder.database()) as database, bad_argument(DataError):
         if request is None:
             entries = waiting_entries(database)
         else:

@@ -181,7 +181,7 @@ async def revoke(
     if everything == (script is not None or bool(named)):
         raise BadArgument("say what to revoke: a script, --for ADDRESS or both, or else --all")
     folder = await open_folder(name, options)
-    with closing(folder.database()) as database:
+    with interruptible(), closing(folder.database()) as database:
         scripts = [None] if script is None else matching_scripts(database, script)
         by = decision.author()
         count = sum(database.revoke(account, each, by) for account in named or [None] for each in scripts)

@@ -11,7 +11,7 @@ import typer
 from noria.bindings.access import ChainAccessError
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
-from noria.cli.shared.output import note
+from noria.cli.shared.output import interruptible, note
 from noria.client.providers.local_network import NoNode
 from noria.datasets.owner.decisions import Author
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
@@ -50,7 +50,8 @@ class DecisionOptions:
 
 async def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
     """Open a private folder. This needs a node only if several chains have a data set of this name."""
-    found = [PrivateFolder.open(path) for path in find_folders(options.folder) if path.name == name]
+    with interruptible():
+        found = [PrivateFolder.open(path) for path in find_folders(options.folder) if path.name == name]
     if len(found) > 1:
         try:
             async with connected(options.node) as access:

@@ -9,7 +9,7 @@ import typer
 
 from noria.cli.data.owner_options import DecisionOptions, NameArgument, OwnerOptions, open_folder
 from noria.cli.shared.command import command
-from noria.cli.shared.output import Output, note, warn
+from noria.cli.shared.output import Output, interruptible, note, warn
 from noria.datasets.errors import DataError
 from noria.datasets.owner.rules import SMALLEST_GROUP_MAX
 from noria.primitives.errors import bad_argument
@@ -34,7 +34,7 @@ async def rules(
     A change acts at once, also on stored results that no person has released. It cannot be undone.
     """
     folder = await open_folder(name, options)
-    with closing(folder.database()) as database:
+    with interruptible(), closing(folder.database()) as database:
         old = database.rules_in_force(folder.rules)
         with bad_argument(DataError):
             new = database.tighten(folder.rules, review, smallest_group, decision.author())

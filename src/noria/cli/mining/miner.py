@@ -22,7 +22,7 @@ from noria.cli.shared.node_access import (
     rpc_url,
 )
 from noria.cli.shared.node_options import load_settings
-from noria.cli.shared.output import Output, json_text
+from noria.cli.shared.output import Output, interruptible, json_text
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.operate.miner.accounts import folder_secret
@@ -72,8 +72,9 @@ async def resume(
     A miner pauses after a conviction, or if two runs of one unit differ. Test the machine's memory first:
     each further invalid result can cost bond.
     """
-    account = miner_account(folder, config)
-    settings = None if config is None else load_settings(config, {})[0]
+    with interruptible():
+        account = miner_account(folder, config)
+        settings = None if config is None else load_settings(config, {})[0]
     data_dir = chosen_folder(folder) / NODE if settings is None else settings.data_dir
     cores = usable_cores(0 if settings is None else settings.job_workers)
     added = 0
