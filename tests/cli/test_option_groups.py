@@ -9,7 +9,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from noria.cli.shared.option_groups import with_groups
+from noria.cli.shared.command import command
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +28,7 @@ class Service:
 app = typer.Typer(add_completion=False)
 
 
-@app.command()
-@with_groups
+@command(app)
 def serve(*, first: int = 0, service: Service, last: int = 0) -> None:
     """Serve something."""
     print(first, service, last)
@@ -41,9 +40,9 @@ def test_a_command_receives_nested_groups_with_flags_variables_and_defaults() ->
 
 
 def test_the_options_keep_their_order_their_bounds_and_the_command_s_help() -> None:
-    command = typer.main.get_command(app)
-    assert [each.name for each in command.params] == ["first", "quiet", "host", "port", "name", "last"]
-    assert command.help == "Serve something."
+    built = typer.main.get_command(app)
+    assert [each.name for each in built.params] == ["first", "quiet", "host", "port", "name", "last"]
+    assert built.help == "Serve something."
     assert CliRunner().invoke(app, ["a", "--rpc-port", "-1"]).exit_code == 2
 
 
@@ -51,4 +50,4 @@ def test_two_options_cannot_share_a_name() -> None:
     def clash(server: Server, port: int = 0) -> None: ...
 
     with pytest.raises(ValueError, match="duplicate parameter name: 'port'"):
-        with_groups(clash)
+        command(app)(clash)

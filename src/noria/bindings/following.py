@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from noria.bindings.access import ChainAccess, ChainAccessError, Head
+
+IDLE_SECONDS: Final = 30.0
+RETRY_SECONDS: Final = 1.0
 
 
 async def on_each_head(
@@ -16,8 +19,8 @@ async def on_each_head(
     on_error: Callable[[Exception], object],
     after: int = -1,
     errors: tuple[type[Exception], ...] = (ChainAccessError,),
-    idle_seconds: float = 30.0,
-    retry_seconds: float = 1.0,
+    idle_seconds: float = IDLE_SECONDS,
+    retry_seconds: float = RETRY_SECONDS,
     retry_blocks: int = 0,
 ) -> NoReturn:
     """Call `step` with each new head whose number exceeds `after`, until cancelled.

@@ -18,7 +18,7 @@ async def read_view(
     contract: Contract,
     function: str,
     *arguments: object,
-    missing: Callable[[int], ChainAccessError] | None = None,
+    missing: Callable[[int], Exception] | None = None,
     bytes_max: int | None = None,
 ) -> Any:
     """Return a view's decoded answer, or raise `UndecodableReturnData`.

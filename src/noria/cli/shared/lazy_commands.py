@@ -21,8 +21,7 @@ class Lazy:
     Attributes
     ----------
     target
-        ``module:name`` below `noria.cli`. It names a `typer.Typer`, or a function. The function's module
-        has ``EXAMPLES``, or it has an ``app`` that holds its several commands.
+        ``module:name`` below `noria.cli`. It names a `typer.Typer`, or a command of that module's ``app``.
     summary
         The first paragraph of the command's help, which the group's help shows without the import.
     panel
@@ -73,12 +72,10 @@ class _Commands(Mapping[str, Any]):
         holder = typer.Typer(rich_markup_mode=self.markup)
         if isinstance(found := getattr(module, attribute), typer.Typer):
             holder.add_typer(found, name=name)
-        elif hasattr(module, "app"):
+        else:
             entry = copy(next(each for each in module.app.registered_commands if each.callback is found))
             entry.name = name
             holder.registered_commands.append(entry)
-        else:
-            holder.command(name, epilog=module.EXAMPLES)(found)
         command = typer.main.get_group(holder).commands[name]
         command.hidden = self.table[name].is_alias
         respell(command)

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from noria.node.config import RELAY_MODES, NodeConfig, check_start
+from noria.node.config import NodeConfig, check_start
 from noria.node.config_sources import Setting, load_config
-from noria.node.errors import InvalidConfiguration, InvalidSetting
-from noria.primitives.errors import BadArgument, bad_argument
+from noria.node.errors import InvalidConfiguration
+from noria.primitives.errors import bad_argument
 
 ConfigOption = Annotated[
     Path | None,
@@ -49,21 +48,6 @@ def check_start_options(checkpoint: str | None, full: bool | None) -> None:
     """Raise `BadArgument` if the checkpoint is malformed or both options are set."""
     with bad_argument(InvalidConfiguration):
         check_start(checkpoint, replays=bool(full))
-
-
-def relay_settings(values: Sequence[str] | None) -> dict[str, Any]:
-    """Return the node's settings for the values of ``--relay``, or raise `BadArgument`."""
-    given = [value.strip() for value in values or ()]
-    settings: dict[str, Any] = {}
-    if modes := [value for value in given if value in RELAY_MODES]:
-        settings["relay"] = modes[-1]
-    if addresses := tuple(dict.fromkeys(value for value in given if value not in RELAY_MODES)):
-        settings["own_relays"] = addresses
-    try:
-        NodeConfig(**settings)
-    except InvalidSetting as error:
-        raise BadArgument(f"--relay: {error.problem}") from None
-    return settings
 
 
 def load_settings(config: Path | None, flags: dict[str, Any]) -> tuple[NodeConfig, list[Setting]]:

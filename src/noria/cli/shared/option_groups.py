@@ -1,4 +1,15 @@
-"""Groups of options that several commands take, or that a command passes on as one value."""
+"""Groups of options that several commands take, or that a command passes on as one value.
+
+A group is a dataclass. A field is declared like a parameter of a command, and may itself be a group. The help
+lists the options in the order of declaration. Two options of one command cannot have the same field name::
+
+    @dataclass(frozen=True, slots=True)
+    class Server:
+        host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1"
+
+    @command(app)
+    def serve(*, server: Server) -> None: ...
+"""
 
 from __future__ import annotations
 
@@ -7,35 +18,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import is_dataclass
 from inspect import Parameter, Signature, signature
 from typing import Any
-
-
-def with_groups(command: Callable[..., None]) -> Callable[..., None]:
-    """Show typer the fields of each dataclass parameter in its place, and pass `command` the dataclass.
-
-    A field is declared like a parameter of a command, and may itself be a group. The help lists the options
-    in the order of declaration. Two options of one command with the same field name raise `ValueError`.
-
-    Examples
-    --------
-    ::
-
-        @dataclass(frozen=True, slots=True)
-        class Server:
-            host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1"
-
-        @app.command()
-        @with_groups
-        def serve(*, server: Server, json_output: JsonOption = False) -> None: ...
-    """
-
-    @functools.wraps(command)
-    def expanded(**values: Any) -> None:
-        call_with_groups(command, values)
-
-    options = list(options_of(command))
-    expanded.__signature__ = Signature(options)  # type: ignore[attr-defined]
-    expanded.__annotations__ = {option.name: option.annotation for option in options}
-    return expanded
 
 
 @functools.cache

@@ -55,11 +55,6 @@ def _hexadecimal(data: bytes) -> str:
     return "0x" + data.hex()
 
 
-def show(json_output: bool, text: str, /, **fields: object) -> None:
-    """Print a result as text, or its fields as JSON."""
-    print(json.dumps(fields, default=lambda data: "0x" + data.hex()) if json_output else text)
-
-
 def note(message: str) -> None:
     """Print progress on standard error, so that standard output holds only the result."""
     typer.echo(one_line(message), err=True)

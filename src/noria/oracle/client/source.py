@@ -47,8 +47,8 @@ class Source:
     returns, decimals
         The kind of value. A number has 8 decimals by default.
     title, need, headers, body, fuel, owner, fee
-        The fields of the document (``docs/guide/oracle-sources.md``). Every page gets the headers and the
-        body. Only ``noria oracle serve`` and ``try --private`` send a body.
+        The fields of the document (``docs/reference/contracts/oracle-sources.md``). Every page gets the
+        headers and the body. Only ``noria oracle serve`` and ``try --private`` send a body.
 
     Raises
     ------
