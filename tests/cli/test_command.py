@@ -24,9 +24,26 @@ async def double(*, number: int) -> Output:
 
 @command(app, interrupted="nothing was paid")
 async def prompt() -> None:
+    await asyncio.sleep(0)
     with interruptible():
         signal.raise_signal(signal.SIGINT)
     print("paid")
+
+
+@command(app, interrupted="nothing was paid")
+async def hurry() -> None:
+    signal.raise_signal(signal.SIGINT)
+    print("paid")
+
+
+@command(app)
+async def serve() -> None:
+    stopped = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, stopped.set)
+    await asyncio.sleep(0)
+    signal.raise_signal(signal.SIGINT)
+    await stopped.wait()
+    print("stopped")
 
 
 def run(line):
@@ -49,8 +66,14 @@ def test_a_failure_follows_the_printed_result():
     assert isinstance(outcome.exception, OperationError)
 
 
-def test_ctrl_c_ends_a_prompt_inside_the_event_loop():
-    outcome = run("prompt")
+def test_a_server_keeps_its_own_handler():
+    outcome = run("serve")
+    assert (outcome.exit_code, outcome.stdout) == (0, "stopped\n")
+
+
+@pytest.mark.parametrize("name", ["prompt", "hurry"])
+def test_ctrl_c_ends_a_prompt_and_a_command_that_has_not_waited_yet(name):
+    outcome = run(name)
     assert (outcome.exit_code, outcome.stdout) == (130, "")
     assert "interrupted: nothing was paid" in outcome.stderr
 

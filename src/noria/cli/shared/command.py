@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import ExitStack
 from inspect import Parameter, Signature, iscoroutine
 from typing import Annotated, Any, Final, get_args
 
@@ -11,7 +12,7 @@ import typer
 
 from noria.cli.shared.help import examples as epilogue
 from noria.cli.shared.option_groups import call_with_groups, evaluated_signature, options_of
-from noria.cli.shared.output import Output, note
+from noria.cli.shared.output import Output, interruptible, note
 
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 _JSON: Final = Parameter("json_output", Parameter.KEYWORD_ONLY, default=False, annotation=JsonOption)
@@ -78,9 +79,7 @@ def _run(body: Callable[..., Any], values: dict[str, Any], interrupted: str | No
     try:
         output = call_with_groups(body, values)
         if iscoroutine(output):
-            import asyncio  # It would delay the commands that need no loop.
-
-            output = asyncio.run(output)
+            output = _run_loop(output)
     except KeyboardInterrupt:
         if interrupted is not None:
             note(f"interrupted: {interrupted}")
@@ -90,3 +89,16 @@ def _run(body: Callable[..., Any], values: dict[str, Any], interrupted: str | No
     output.print(as_json=values[_JSON.name])
     if output.failure is not None:
         raise output.failure
+
+
+def _run_loop(body: Coroutine[Any, Any, Output | None]) -> Output | None:
+    """Run a coroutine. Until it first waits, Ctrl-C ends it at once, because no cancellation could."""
+    import asyncio  # It would delay the commands that need no loop.
+
+    async def run() -> Output | None:
+        with ExitStack() as beginning:
+            beginning.enter_context(interruptible())
+            asyncio.get_running_loop().call_soon(beginning.close)
+            return await body
+
+    return asyncio.run(run())
