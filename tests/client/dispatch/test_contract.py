@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from noria import CannotTravel, LocalExecutor, NativeExecutor, ProgramExecutor
+from noria import CannotTravel, LocalExecutor, NativeExecutor, ProgramExecutor, SandboxWarning
 from noria.client.wallet import Wallet
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.units.ids import program_id
@@ -152,7 +152,8 @@ class TestCalls:
             table["a"] = "after"
 
         expected = "before" if isinstance(executor, LocalExecutor) else "after"
-        assert list(executor.map(lambda key: table[key], keys())) == [expected]
+        with pytest.warns(SandboxWarning, match="as an argument"):
+            assert list(executor.map(lambda key: table[key], keys())) == [expected]
 
     def test_sizes_and_functions_are_checked_at_once(self, executor):
         with pytest.raises(ValueError, match=r"chunksize must be >= 1\."):

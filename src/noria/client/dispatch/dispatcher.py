@@ -15,6 +15,7 @@ from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, each_result
 from noria.client.maps.mapping import Group, check_arguments
+from noria.client.maps.reading import read_all
 from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
@@ -60,16 +61,16 @@ class Dispatcher(Generic[F]):
         self._backend.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
-        items = zip(*iterables, strict=False)
         is_lazy = buffersize is not None
 
         @cache
         def read_items() -> Items:
-            return [] if is_lazy else list(items)
+            return [] if is_lazy else read_all(fn, iterables)
 
         plan = self._backend.plan_map(fn, read_items, chunksize)
         known = read_items()
-        files = MapFiles(self.calls.files, fn, kind_of(fn), items if is_lazy else known)
+        items = zip(*iterables, strict=False) if is_lazy else known
+        files = MapFiles(self.calls.files, fn, kind_of(fn), items)
         self.calls.counter.expect(len(known))
 
         units = _MapUnits(self.calls, plan, files, self.calls.next_submission(), chunksize, is_lazy)

@@ -28,18 +28,20 @@ class Survey:
     """The functions in the order of their discovery, and what their code has.
 
     `strings` are the texts and paths among the arguments and the variables, also in containers and objects.
+    `values` is everything that the survey has reached.
     """
 
     functions: list[FunctionType] = field(default_factory=list)
     names: set[str] = field(default_factory=set)
     texts: list[str] = field(default_factory=list)
     strings: list[str] = field(default_factory=list)
+    values: list[object] = field(default_factory=list)
 
 
 def survey(function: object, arguments: Iterable[object]) -> Survey:
     """Survey a call. A function among its arguments counts too, such as that of a task of Dask."""
-    found = Survey()
     values = [function, *arguments]
+    found = Survey(values=values)
     seen: dict[int, object] = {}
     for value in islice(values, VALUES_MAX):
         if id(value) in seen:

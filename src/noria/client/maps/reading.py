@@ -1,0 +1,49 @@
+"""Read a map's items, and warn if producing them changes the state of the map's function."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+from noria.client.files.survey import survey
+from noria.work.results.notices import SandboxWarning
+
+PLAIN_ITERABLES: Final = (list, tuple, range, dict, set, str, bytes)
+"""Iterating over these runs no code of the user."""
+SCALARS: Final = (int, float, str, bytes)
+
+
+def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -> list[tuple[Any, ...]]:
+    """Return the arguments of each call.
+
+    All calls share one copy of the function's state, so none can see it as it was for its own item. The check
+    covers the values that `survey` reaches, and the lengths of containers.
+    """
+    items = zip(*iterables, strict=False)
+    if all(type(each) in PLAIN_ITERABLES for each in iterables):
+        return list(items)
+    # These references keep the ids from being reused.
+    values = survey(function, ()).values
+    before = _marks(values)
+    arguments = list(items)
+    if _marks(survey(function, ()).values) != before:
+        name = getattr(function, "__qualname__", type(function).__name__)
+        warnings.warn(
+            f"producing the items of a map of {name} has changed a variable that it can read, but all "
+            "calls see one value: pass that value as an argument, or build a list of the items first",
+            SandboxWarning,
+            stacklevel=1,
+        )
+    return arguments
+
+
+def _marks(values: Iterable[Any]) -> list[object]:
+    return [value if type(value) in SCALARS else (id(value), _length(value)) for value in values]
+
+
+def _length(value: Any) -> int:
+    for kind in dict, list, set:
+        if issubclass(type(value), kind):
+            return kind.__len__(value)
+    return 0
