@@ -1,5 +1,7 @@
 """A streaming job across reorganisations and failed transactions."""
 
+from dataclasses import replace
+
 import pytest
 
 from noria.bindings.access import TransactionRefused
@@ -109,3 +111,18 @@ async def test_a_job_that_returns_to_its_first_number_still_counts_its_vouchers(
     assert (job.spent, job.remaining) == (result.cost, remaining)
     assert (await answered(world, job)).replicas[0].receipt.index == 1
     assert not world.journal.bans(world.chain.genesis_root)
+
+
+async def test_a_node_that_overstates_the_budget_leaves_no_more_for_the_next_job(world, monkeypatch):
+    async def overstated(number):
+        found = await read_job(world.chain, number)
+        return replace(found, free=found.free + budget)
+
+    await world.miner()
+    job = await world.job()
+    budget = job.remaining
+    await answered(world, job)
+    remaining = job.remaining
+    monkeypatch.setattr(job.lifecycle.chain, "job", overstated)
+    await job.close()
+    assert job.remaining == remaining < budget

@@ -87,11 +87,14 @@ class StreamingJob:
 
     @property
     def remaining(self) -> int:
-        """The wei that no voucher covers on any branch, and that the requester is certain to get back."""
+        """The wei of the opening's budget that no voucher covers on any branch, and that must come back.
+
+        A gateway opens its next job with this amount, so it must not rest on the node's word.
+        """
         allowed: dict[Address, int] = {}
         for each in self.lifecycle.roster.everyone:
             allowed[each.claimant.miner] = max(allowed.get(each.claimant.miner, 0), each.budget.allowed)
-        return max(0, self._budget.total - sum(allowed.values()))
+        return max(0, self.lifecycle.config.plan.budget - sum(allowed.values()))
 
     async def open(self) -> None:
         """Open the job and start to connect. Raise `JobError`, `ChainAccessError` or `JournalError`."""
