@@ -302,7 +302,7 @@ class JobLifecycle(Generic[A]):
 
     async def _check_funding(self) -> None:
         """Raise `JobNotOpened` if the account can no longer pay for its reverted opening."""
-        if self.head < self._highest_head:
+        if (await self.chain.head()).number < self._highest_head:
             return  # The node is catching up.
         budget = self.config.plan.budget
         balance = await self.chain.balance()
@@ -324,6 +324,8 @@ class JobLifecycle(Generic[A]):
         former_total = self.budget.total
         former_caps = {each.channel: each.channel.budget.cap for each in self.roster.current}
         rows = await self.chain.assignments(job.number)
+        if len(rows) != job.assignments:
+            return  # The two answers describe different blocks.
         total = job.free + sum(row.cap for row in rows)
         if total != former_total and await self.chain.job(job.number) != job:
             return  # A block came between the two requests.
@@ -472,5 +474,7 @@ class JobLifecycle(Generic[A]):
         job = await self._find_job()
         if job is not None and job.state is JobState.ENDED:
             self.state = "closed"
+            # After a reverted draw, the job ends without miners, and pays nothing.
+            self.roster.supersede(self.roster.current[job.assignments :])
         elif job is not None and job.state is JobState.CLOSING:
             await self._read_assignments(job)

@@ -18,6 +18,7 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.workload import A, Workload
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.types import Address
 
 
 class Roster(Generic[A]):
@@ -78,7 +79,8 @@ class Roster(Generic[A]):
         self.supersede([each for each in self.current if _identity(each.channel) not in caps])
         known = {_identity(each.channel) for each in self.current}
         added = [self._add(*identity, cap) for identity, cap in caps.items() if identity not in known]
-        self.current.sort(key=lambda each: each.channel.claimant.index)
+        # Other threads take snapshots, and `list.sort` would show them an empty list.
+        self.current[:] = sorted(self.current, key=lambda each: each.channel.claimant.index)
         return added
 
     def supersede(self, assignments: Sequence[A]) -> None:
@@ -115,13 +117,20 @@ class Roster(Generic[A]):
                 claimant,
                 self._config.terms(claimant.job, self._transport.peer_id),
                 AssignmentBudget(price, cap),
-                on_ban=partial(self._writer.ban, claimant.miner),
+                on_ban=partial(self._on_ban, claimant.miner),
                 clock=self._clock,
             )
             assignment = self._workload.on_assigned(channel)
         self._budget.assignments[claimant.index] = assignment.channel.budget
         self.current.append(assignment)
         return assignment
+
+    def _on_ban(self, miner: Address, reason: str) -> None:
+        """Store a ban. If it is for a superseded assignment, end the miner's current one too."""
+        self._writer.ban(miner, reason)
+        for channel in [each.channel for each in self.current]:
+            if channel.claimant.miner == miner:
+                channel.exclude(f"it was banned earlier: {reason}")
 
     def _objection(self, claimant: Claimant) -> str:
         named = self._config.plan.named
