@@ -10,7 +10,7 @@ import os
 import sqlite3
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -22,6 +22,7 @@ from noria.primitives.disk.databases import create_private, open_database, run_s
 from noria.primitives.disk.storage_faults import database_files, remedy
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
+from noria.work.units.receipts import Receipt
 
 JOURNAL_VARIABLE: Final = "NORIA_JOBS"
 """Environment variable that overrides the journal's path."""
@@ -42,6 +43,9 @@ BAN_SECONDS: Final = 7 * 24 * 3600
 LIVE_STATES: Final = ("opening", "assigning", "running", "closing")
 DELETED: Final = "deleted"
 """The state of a job whose local network was deleted."""
+BRANCH_STRIDE: Final = 1 << 16
+"""After a reorganisation, several assignments of a job can have one index. The column ``k`` of a receipt
+therefore holds a *series*: the index, plus this number for each earlier assignment with that index."""
 VERSION: Final = 2
 """Schema version. Added columns and tables do not change it, so that earlier releases can open the file."""
 
@@ -196,6 +200,11 @@ class StoredBan:
     at: float
 
 
+def first_series(receipt: Receipt) -> int:
+    """Return a receipt's series in a job that no reorganisation has changed. See `BRANCH_STRIDE`."""
+    return receipt.k
+
+
 def journal_path() -> Path:
     """Return the user's journal file, which need not exist: ``NORIA_JOBS`` or one in the data folder."""
     named = os.environ.get(JOURNAL_VARIABLE)
@@ -342,12 +351,17 @@ class JobJournal:
 
     # ------------------------------------------------------------ receipts
 
-    def add_receipts(self, job: int, receipts: Iterable[tuple[SignedReceipt, bytes]]) -> None:
+    def add_receipts(
+        self,
+        job: int,
+        receipts: Iterable[tuple[SignedReceipt, bytes]],
+        series_of: Callable[[Receipt], int] = first_series,
+    ) -> None:
         """Store receipts, each with its unit's log."""
         rows = [
             (
                 job,
-                signed.receipt.k,
+                series_of(signed.receipt),
                 signed.receipt.index,
                 signed.receipt.unit_id,
                 signed.receipt.encode(),
@@ -372,7 +386,7 @@ class JobJournal:
             " from receipts where job = ? order by k, position",
             (job,),
         )
-        return [StoredReceipt(*row) for row in rows]
+        return [StoredReceipt(series % BRANCH_STRIDE, *rest) for series, *rest in rows]
 
     def add_evidence(self, job: int, evidence: stored.Evidence) -> None:
         """Store evidence, and keep only the most useful of its assignment."""

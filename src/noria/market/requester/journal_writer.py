@@ -14,7 +14,7 @@ import msgspec
 from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_summary import TEXT_MAX, JobSummary
-from noria.market.requester.journal import LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
+from noria.market.requester.journal import BRANCH_STRIDE, LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import NotedResult, UnitListing, exception_of, noted
 from noria.market.requester.verification.evidence import Evidence
@@ -74,6 +74,7 @@ class JournalWriter:
         self._results: deque[NotedResult] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._summary = JobSummary()
         self._kept = 0
+        self._series: dict[tuple[int, int, Address], int] = {}
         self._began_at = clock()
         self._evidence: list[Evidence] = []
         self._next_write = 0.0
@@ -114,7 +115,15 @@ class JournalWriter:
             self._exceptions.extend((signed.receipt, traceback) for signed in result.replicas)
         failure = self._summary.add(result, self._clock() - self._began_at, raised)
         self._kept += 1
-        self._results.append(noted(result, self._kept, failure))
+        self._results.append(noted(result, self._kept, failure, self._series_of))
+
+    def _series_of(self, receipt: Receipt) -> int:
+        """Return the number under which the journal keeps the receipts of an assignment."""
+        key = (receipt.job, receipt.k, receipt.miner)
+        if key not in self._series:
+            earlier = sum(index == receipt.k for _, index, _ in self._series)
+            self._series[key] = receipt.k + earlier * BRANCH_STRIDE
+        return self._series[key]
 
     def accuse(self, evidence: Evidence) -> None:
         """Store evidence at once, or with the next write that succeeds."""
@@ -137,13 +146,13 @@ class JournalWriter:
         try:
             if self._results:
                 with closing(UnitListing(self._journal, self.row)) as listing:
-                    listing.note_exceptions(self._exceptions)
+                    listing.note_exceptions(self._exceptions, self._series_of)
                     listing.note_results(self._results, self._summary)
                 self._exceptions.clear()
                 self._results.clear()
             self._write_evidence()
             if self._receipts:
-                self._journal.add_receipts(self.row, self._receipts)
+                self._journal.add_receipts(self.row, self._receipts, self._series_of)
                 self._receipts.clear()
             wants_close = self._journal.update(
                 self.row, number=view.job, state=view.state, view=msgspec.json.encode(view)

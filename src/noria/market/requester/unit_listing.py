@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from noria.market.requester.job_summary import FAILURES_MAX, JobSummary
-from noria.market.requester.journal import JobJournal, JournalError, journal_failure
+from noria.market.requester.journal import JobJournal, JournalError, first_series, journal_failure
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import open_database, run_script, transaction
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
@@ -45,7 +45,7 @@ create table if not exists summaries (job integer primary key, summary blob not 
 GROUP_RANKS: Final = 1 << 40
 """The results of the summary's failure `n` have ranks above `n` times this. All other results follow."""
 _COLUMNS: Final = (
-    "receipt, price, milliseconds, length(log), length(traceback),"
+    "k, receipt, price, milliseconds, length(log), length(traceback),"
     " (select path from outputs where job = receipts.job and unit = receipts.unit)"
 )
 _JOINED: Final = "left join exceptions using (job, k, position)"
@@ -61,7 +61,7 @@ _ONE: Final = f"receipts {_JOINED} where job = ? and k = ? and position = ?"
 
 
 class UnitKey(NamedTuple):
-    """A receipt's place in the listing, which has the failed units first."""
+    """A receipt's place in the listing, which has the failed units first. `k` is its series."""
 
     group: int
     k: int
@@ -83,10 +83,12 @@ class NotedResult(NamedTuple):
     is_counted: bool
 
 
-def noted(result: VerifiedResult, number: int, failure: int | None) -> NotedResult:
+def noted(
+    result: VerifiedResult, number: int, failure: int | None, series_of: Callable[[Receipt], int]
+) -> NotedResult:
     """Return the row for the `number`-th result of a job. `failure` is its index in the summary."""
     receipts = [signed.receipt for signed in result.replicas]
-    k, position = (receipts[0].k, receipts[0].index) if receipts else (None, None)
+    k, position = (series_of(receipts[0]), receipts[0].index) if receipts else (None, None)
     rank = (FAILURES_MAX + 1 if failure is None else failure) * GROUP_RANKS + number
     miners = b"".join(receipt.miner for receipt in receipts)
     return NotedResult(rank, k, position, result.label, miners, str(result.cost), result.is_counted)
@@ -96,6 +98,7 @@ def noted(result: VerifiedResult, number: int, failure: int | None) -> NotedResu
 class ListedUnit:
     """A receipt with its price in wei, and the file of its output if one is known."""
 
+    series: int
     receipt: Receipt
     price: str
     milliseconds: int
@@ -107,7 +110,7 @@ class ListedUnit:
     def key(self) -> UnitKey:
         """Its place in the listing."""
         return UnitKey(
-            0 if self.receipt.status else 1 if self.has_raised else 2, self.receipt.k, self.receipt.index
+            0 if self.receipt.status else 1 if self.has_raised else 2, self.series, self.receipt.index
         )
 
 
@@ -185,9 +188,11 @@ class UnitListing:
         """Record where the output of a unit, or of the `WHOLE_JOB`, was written."""
         self._rows("insert or replace into outputs values (?, ?, ?)", self._job, unit, bytes(path.absolute()))
 
-    def note_exceptions(self, raised: Iterable[tuple[Receipt, bytes]]) -> None:
+    def note_exceptions(
+        self, raised: Iterable[tuple[Receipt, bytes]], series_of: Callable[[Receipt], int] = first_series
+    ) -> None:
         """Record the traceback behind each of these receipts."""
-        rows = [(self._job, receipt.k, receipt.index, traceback) for receipt, traceback in raised]
+        rows = [(self._job, series_of(receipt), receipt.index, traceback) for receipt, traceback in raised]
         with self._opened() as database, transaction(database):
             database.executemany("insert or replace into exceptions values (?, ?, ?, ?)", rows)
 
@@ -204,12 +209,25 @@ class UnitListing:
         return [self._unit(*row) for row in rows]
 
     def _unit(
-        self, receipt: bytes, price: str, milliseconds: int, size: int, trace: int | None, path: bytes | None
+        self,
+        series: int,
+        receipt: bytes,
+        price: str,
+        milliseconds: int,
+        size: int,
+        trace: int | None,
+        path: bytes | None,
     ) -> ListedUnit:
         output = Path(os.fsdecode(path)) if path else None
         try:
             return ListedUnit(
-                decode_receipt(receipt), price, milliseconds, size + (trace or 0), trace is not None, output
+                series,
+                decode_receipt(receipt),
+                price,
+                milliseconds,
+                size + (trace or 0),
+                trace is not None,
+                output,
             )
         except ReceiptError as error:
             raise JournalError(f"a receipt in the journal {self._path} is damaged: {error}") from None
