@@ -12,7 +12,7 @@ import pytest
 from scripts.update_ci_copy import BYTES_MAX
 from tests.fixtures import REPOSITORY
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 MAKEFILE = """
 .PHONY: build
