@@ -124,8 +124,8 @@ docs: $(STAMPS)/extension $(STAMPS)/docs ## Build the manual's site in build/doc
 	@echo "To read it: $(BIN)/python -m http.server --bind 127.0.0.1 --directory build/docs/site"
 
 bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench ## Run the benchmark programs; each prints a table with the peer in the same run
-	@for file in $$(grep -l '^if __name__ ==' benchmarks/*.py); do \
-		program=benchmarks.$$(basename "$$file" .py); printf '\033[1m==> %s\033[0m\n' "$$program"; \
+	@for file in $$(grep -l '^if __name__ ==' benchmarks/{compute,chain,networks}/*.py); do \
+		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
 conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, and ten times as many random programs

@@ -80,7 +80,8 @@ def publish(section: str, tables: Sequence[Table], notes: Sequence[str], *, reco
         return
     parts = [f"Measured {today} on {circumstances}.", *(table.markdown() for table in tables), *notes]
     begin, end = f"<!-- {section}: begin -->", f"<!-- {section}: end -->"
-    page = PAGES / f"{section.partition('-')[0]}.md"
+    name = f"{section.partition('-')[0]}.md"
+    page = next(PAGES.rglob(name), PAGES / name)
     text = page.read_text() if page.exists() else ""
     if begin not in text or end not in text:
         raise SystemExit(f"{page} has no place for the results: add the lines {begin} and {end}")

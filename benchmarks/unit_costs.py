@@ -12,8 +12,8 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from benchmarks.executor import trivial
-from benchmarks.overhead import children, processor_seconds
+from benchmarks.compute.executor import trivial
+from benchmarks.compute.overhead import children, processor_seconds
 from benchmarks.report import Table
 from noria import Executor, Sandbox, Status
 from noria.node.devnet.layout import load_network

@@ -8,12 +8,14 @@ import pytest
 from benchmarks import report
 from tests.test_documents import LINK, REPOSITORY, read, table_rows
 
+GROUPS = ("compute", "chain", "networks")
 FIGURE = re.compile(r"\d+(?:[.,]\d+)*")
 
 
 def test_each_program_has_a_page_with_its_markers() -> None:
-    programs = [path for path in (REPOSITORY / "benchmarks").glob("*.py") if "\nif __name__ ==" in read(path)]
-    assert {page.stem for page in report.PAGES.glob("*.md")} == {
+    files = [path for group in GROUPS for path in (REPOSITORY / "benchmarks" / group).glob("*.py")]
+    programs = [path for path in files if "\nif __name__ ==" in read(path)]
+    assert {page.stem for page in report.PAGES.rglob("*.md")} == {
         "index",
         "one-off",
         *(p.stem for p in programs),
@@ -21,7 +23,14 @@ def test_each_program_has_a_page_with_its_markers() -> None:
     for program in programs:
         published = set(re.findall(r'\bpublish\(\s*"([\w-]+)"', read(program)))
         assert {name.partition("-")[0] for name in published} == {program.stem}
-        assert set(re.findall(r"<!-- (\S+): begin", read(report.PAGES / f"{program.stem}.md"))) == published
+        assert (
+            set(
+                re.findall(
+                    r"<!-- (\S+): begin", read(report.PAGES / program.parent.name / f"{program.stem}.md")
+                )
+            )
+            == published
+        )
 
 
 def test_the_summary_quotes_the_pages() -> None:

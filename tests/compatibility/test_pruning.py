@@ -16,7 +16,7 @@ from tests.compatibility.stored import NETWORK
 
 @pytest.mark.slow
 def test_compaction_converts_a_released_store(tmp_path: Path) -> None:
-    with tarfile.open(Path(__file__).with_name("stored.tar.xz")) as archive:
+    with tarfile.open(Path(__file__).with_name("archives") / "stored.tar.xz") as archive:
         archive.extractall(tmp_path, filter="tar")
     network = load_network(tmp_path / NETWORK)
     folder = NodeFolder(network.node_folder(network.nodes[0]))

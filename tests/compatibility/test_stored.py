@@ -20,7 +20,7 @@ from tests.compatibility.forking import assert_crosses_the_fork
 from tests.compatibility.stored import FORMATS, NETWORK, USER
 from tests.node.served import served
 
-HERE = Path(__file__).parent
+ARCHIVES = Path(__file__).with_name("archives")
 RELEASES = {"0.1.0": "stored", "0.2.0": "stored-2", "0.3.0": "stored-3"}
 
 
@@ -32,7 +32,7 @@ def release(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="module")
 def found(release: str) -> dict[str, Any]:
     """What the release itself has read in its data."""
-    return json.loads((HERE / f"{RELEASES[release]}.json").read_text())
+    return json.loads((ARCHIVES / f"{RELEASES[release]}.json").read_text())
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +40,7 @@ def stored(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What the release has stored, in folders as it left them."""
     python_runtime()
     folder = tmp_path_factory.mktemp("stored")
-    with tarfile.open(HERE / f"{RELEASES[release]}.tar.xz") as archive:
+    with tarfile.open(ARCHIVES / f"{RELEASES[release]}.tar.xz") as archive:
         archive.extractall(folder, filter="tar")
     return folder
 

@@ -54,7 +54,7 @@ def stored(tmp_path_factory):
     """The folders, under the names that `tests.compatibility.stored` gives them."""
     python_runtime()
     folder = tmp_path_factory.mktemp("third")
-    with tarfile.open(Path(__file__).with_name("state-3.tar.xz")) as archive:
+    with tarfile.open(Path(__file__).with_name("archives") / "state-3.tar.xz") as archive:
         archive.extractall(folder, filter="tar")
     (folder / reading.NETWORK).symlink_to(folder / "noria-network")
     (folder / reading.USER).symlink_to(folder / "home" / ".local" / "share" / "noria")

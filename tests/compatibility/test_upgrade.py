@@ -89,7 +89,7 @@ def await_final_forks(network: Network) -> None:
 def networks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Network]]:
     """The network of each release that is present. They run together, because each waits for minutes."""
     python_runtime()
-    archives = {"0.2.0": Path(__file__).with_name("state-2.tar.xz")}
+    archives = {"0.2.0": Path(__file__).with_name("archives") / "state-2.tar.xz"}
     with suppress(pytest.skip.Exception):
         archives["0.1.0"] = require_released("state.tar.gz")
     with ExitStack() as stack:
@@ -126,7 +126,11 @@ def test_a_stored_network_finalises_and_settles_a_job_with_the_forks(
 def test_the_third_network_keeps_its_application_and_retires_a_founder(
     tmp_path: Path, is_whole: bool
 ) -> None:
-    archive = require_released("state-3.tar.gz") if is_whole else Path(__file__).with_name("state-3.tar.xz")
+    archive = (
+        require_released("state-3.tar.gz")
+        if is_whole
+        else Path(__file__).with_name("archives") / "state-3.tar.xz"
+    )
     python_runtime()
     with upgraded_network(archive, tmp_path) as network:
         await_final_forks(network)

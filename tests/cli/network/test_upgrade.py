@@ -127,7 +127,7 @@ def test_the_status_advises_the_upgrade() -> None:
 @pytest.fixture
 def node(tmp_path: Path) -> Path:
     """The folder of a miner of 0.2.0, with final blocks."""
-    with tarfile.open(REPOSITORY / "tests" / "compatibility" / "state-2.tar.xz") as archive:
+    with tarfile.open(REPOSITORY / "tests" / "compatibility/archives" / "state-2.tar.xz") as archive:
         wanted = [each for each in archive if "noria-network/node-1/" in each.name]
         archive.extractall(tmp_path, wanted, filter="tar")
     return tmp_path / "noria-network" / "node-1"

@@ -19,8 +19,8 @@ from noria.node.group.issued import IssuedInvitations, id_of
 from noria.node.group.payer import Payer
 from noria.primitives.keys import PrivateKey
 from noria.primitives.seals import TAG_BYTES, seal
+from tests.contracts.miners.test_members import BEFORE_NATIVE, Group
 from tests.contracts.network import accounts, address
-from tests.contracts.test_members import BEFORE_NATIVE, Group
 from tests.node.group.test_invitations import an_hour_passes
 
 KEY, SECOND_KEY = b"k" * 32, b"s" * 32

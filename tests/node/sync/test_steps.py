@@ -168,7 +168,7 @@ def test_no_step_leads_to_a_minority_that_finalised_alone(tmp_path) -> None:
 
 
 async def test_a_folder_of_the_release_gains_the_steps_of_its_history(tmp_path) -> None:
-    with tarfile.open(Path(__file__).parents[2] / "compatibility/stored.tar.xz") as archive:
+    with tarfile.open(Path(__file__).parents[2] / "compatibility/archives/stored.tar.xz") as archive:
         archive.extractall(tmp_path, filter="tar")
     network = load_network(tmp_path / NETWORK)
     folder = NodeFolder(network.node_folder(network.nodes[0]))

@@ -1,0 +1,1 @@
+"""Benchmarks of the chain: its engine, RPC, consensus, children and oracle."""

@@ -1,0 +1,1 @@
+"""Benchmarks of computing: the market, the sandbox, the native tier, models and hosting."""

@@ -1,0 +1,136 @@
+"""A logistic regression on a private table, in the owner's sandbox and in a simulated enclave.
+
+    python -m benchmarks.compute.private_data [--quick] [--record] [--only sandbox|enclave]
+
+It needs pandas, scikit-learn and the runtime python-science. The first run compiles that runtime for
+enclaves, which takes about six minutes.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import json
+import os
+import runpy
+import statistics
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, chdir, suppress
+from functools import partial
+from importlib.metadata import version
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+from threadpoolctl import threadpool_limits
+
+from benchmarks.compute.market import network
+from benchmarks.compute.workloads import row
+from benchmarks.peers import family
+from benchmarks.report import publish
+from benchmarks.targets import target_table, verdict
+from noria import EnclaveRule
+from noria.datasets.running import Enclaves, read_folder, run_script
+from noria.node.devnet.processes import read_pid_file
+from noria.primitives.types import NOR
+from noria.work.files.source import FolderSource
+
+MEGABYTES: Final = 122
+FACTORS: Final = 16
+TARGET: Final = 4.5
+FUEL: Final = 10**12
+SCRIPT: Final = """
+import pandas as pd
+from sklearn.linear_model import LogisticRegression
+
+def main():
+    table = pd.read_csv("table.csv.gz")
+    outcome = table.pop("outcome")
+    return LogisticRegression().fit(table, outcome).coef_[0].tolist()
+"""
+
+
+def write_table(path: Path, megabytes: int) -> None:
+    """Write invented records, whose text has this size before compression."""
+    random, weights = np.random.default_rng(1), np.linspace(-1, 1, FACTORS)
+    with gzip.open(path, "wb", compresslevel=4) as file:
+        file.write(",".join([*(f"x{number}" for number in range(FACTORS)), "outcome\n"]).encode())
+        while file.tell() < megabytes * 10**6:
+            factors = random.normal(size=(1000, FACTORS))
+            outcome = factors @ weights + random.logistic(size=1000) > 0
+            np.savetxt(file, np.column_stack([factors, outcome]), "%.4f," * FACTORS + "%d")
+
+
+def cpu_seconds(roots: list[int]) -> float:
+    """Return the CPU time of these processes and their descendants, including those that have ended."""
+    ticks = 0
+    for pid in {pid for root in roots for pid in family(root)}:
+        with suppress(OSError):
+            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def in_noria(source: FolderSource, enclaves: Enclaves | None, nodes: list[int]) -> tuple[float, list[float]]:
+    before = cpu_seconds([os.getpid(), *nodes])
+    outcome = run_script(SCRIPT.encode(), {}, source, result_bytes=4096, fuel=FUEL, enclaves=enclaves)
+    assert outcome.result is not None, outcome.log
+    return cpu_seconds([os.getpid(), *nodes]) - before, json.loads(outcome.result)
+
+
+def natively(folder: Path, main: Callable[[], list[float]]) -> tuple[float, list[float]]:
+    with chdir(folder), threadpool_limits(1):
+        before, result = time.process_time(), main()
+        return time.process_time() - before, result
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--quick", action="store_true", help="one round on a table of 2 MB")
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--only", choices=("sandbox", "enclave"))
+    options = parser.parse_args()
+    megabytes, rounds = (2, 1) if options.quick else (MEGABYTES, 5)
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (data := folder / "data").mkdir()
+        write_table(data / "table.csv.gz", megabytes)
+        zipped, source = (data / "table.csv.gz").stat().st_size / 1e6, read_folder(data)
+        (folder / "script.py").write_text(SCRIPT)
+        sides = {"native": partial(natively, data, runpy.run_path(str(folder / "script.py"))["main"])}
+        if options.only != "enclave":
+            sides["in the owner's sandbox"] = partial(in_noria, source, None, [])
+        if options.only != "sandbox":
+            node = stack.enter_context(network(1, "--enclaves", "--science"))
+            enclaves = Enclaves(EnclaveRule(simulated=True), 50 * NOR, node, patience=900)
+            nodes = [pid for path in Path(node).glob("*.pid") if (pid := read_pid_file(path))]
+            assert nodes, "the miner has ended"
+            sides["in a simulated enclave"] = partial(in_noria, source, enclaves, nodes)
+        times: dict[str, list[float]] = {name: [] for name in sides}
+        results = []
+        for number in range(1 + rounds):
+            for name in list(sides)[:: -1 if number % 2 else 1]:
+                seconds, result = sides[name]()
+                times[name].append(seconds)
+                results.append(result)
+    difference = np.ptp(results, axis=0).max()
+    assert difference < 1e-5, f"the coefficients differ by {difference}"
+    medians = {name: statistics.median(spent[1:]) for name, spent in times.items()}
+    native, baseline = (
+        medians.pop("native"),
+        f"scikit-learn {version('scikit-learn')}, pandas {version('pandas')}",
+    )
+    rows = [row(name, seconds, baseline, native, "s", TARGET) for name, seconds in medians.items()]
+    method = (
+        f"The table has {megabytes} MB, and {zipped:.0f} MB as the `.csv.gz` that all sides read. Times are "
+        f"medians of {rounds} alternating rounds after a warm-up. The coefficients differ by at most "
+        f"{difference:.0e}."
+    )
+    table = target_table("A logistic regression, CPU time", rows)
+    publish("private_data", [table], [method, verdict(rows)], record=options.record)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Benchmarks of networks: gossip, sync, light clients, relays and pages."""
