@@ -72,6 +72,9 @@ def export_source(revision: str, folder: Path) -> Path:
     shutil.unpack_archive(archive, folder)
     extension = Path(_core.__file__)
     (folder / "src" / "noria" / extension.name).symlink_to(extension)
+    # The extension imports the base of its errors, which older revisions lack.
+    with (folder / "src/noria/primitives/errors.py").open("a") as errors:
+        errors.write("\nglobals().setdefault('Error', Exception)\n")
     return folder / "src"
 
 

@@ -103,7 +103,7 @@ def test_any_answer_of_a_node_decodes_or_has_a_named_error(returned):
 
     for view, argument in (views.read_case, 1), (views.read_answers, 1), (views.read_result, bytes(32)):
         with pytest.raises((StopIteration, ChainAccessError)):
-            view(SimpleNamespace(call=call), argument).send(None)
+            view(SimpleNamespace(call=call, chain_id=1), argument).send(None)
     for topic in events.ASKED_TOPIC, events.REVEALED_TOPIC, events.CONVICTED_TOPIC:
         fields = (topic, *[bytes(32)] * 3), returned, 1, bytes(32)
         assert isinstance(events.decode_event(EventLog(COURT, *fields)), events.CourtEvent | None)
