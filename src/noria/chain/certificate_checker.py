@@ -189,7 +189,8 @@ class CertificateChecker:
                 return
             self._heap.remove(check)
             heapq.heapify(self._heap)
-        check.urgency, check.order = _ALARM, (-_ALARM, check.order[1])
+        check.urgency = _ALARM
+        check.order = (-_ALARM, check.order[1])
         self._enqueue(check)
 
     def forget(self, roots: list[Hash32]) -> None:

@@ -78,7 +78,8 @@ class PreparedFunction:
         streams: RandomStreams | None = None,
     ) -> None:
         self._captured = _briefly(choice.capture, function)
-        self.name, self.runtime = self._captured.name, self._captured.runtime
+        self.name = self._captured.name
+        self.runtime = self._captured.runtime
         self.libraries = self._captured.libraries
         self.kind = kind_of(function)
         self._wrapped: CapturedFunction | None = None

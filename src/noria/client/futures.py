@@ -108,7 +108,8 @@ class CallFuture(UnitFuture[T]):
         return is_repeated
 
     def _prepare(self, plain: bytes) -> None:
-        self.input, self.folder = plain, self._files.source
+        self.input = plain
+        self.folder = self._files.source
         if self.folder is not None and self._files.is_python:
             self._plain, self.input = plain, with_file_setup(plain)
             self.add_done_callback(lambda done: setattr(done, "_plain", None))

@@ -105,7 +105,8 @@ async def _search(access: ChainAccess, account: Address, searched: _Searched, co
                 settled = min(settled, number - 1)
             if job is not None and job.requester == account:
                 searched.own.setdefault(number, None)
-        searched.low, searched.high = min(searched.low, numbers[0]), max(searched.high, numbers[-1])
+        searched.low = min(searched.low, numbers[0])
+        searched.high = max(searched.high, numbers[-1])
         if time.monotonic() > end:
             break
     unread = count - (searched.high - searched.low + 1)

@@ -62,7 +62,8 @@ class CollateralCache:
             self.problem = f"no valid collateral was fetched, and the node will retry: {error}"
         else:
             left = min(claims.expires, claims.issued + FRESH_SECONDS) - now
-            self.data, self._due = data, now + min(REFRESH_SECONDS, left / 2)
+            self.data = data
+            self._due = now + min(REFRESH_SECONDS, left / 2)
         self._retry.delay(self._clock())
         return True
 

@@ -95,7 +95,8 @@ class _Known:
         if found.head.counter < floor:
             raise _Failed("a host is behind")
         if found.head.counter >= self.floor:
-            self.newest, self.newest_at = found, loop_time()
+            self.newest = found
+            self.newest_at = loop_time()
             self.is_stale = found.head.time < time.time() - STALE_SECONDS
         return found
 
@@ -187,7 +188,9 @@ class Hosts:
         known = self._known.pop(name, None)
         if known is None or known.app.lease != app.lease:
             known = _Known(app, 0.0)
-        known.app, known.app_at, self._known[name] = app, loop_time(), known
+        known.app = app
+        known.app_at = loop_time()
+        self._known[name] = known
         if len(self._known) > _KNOWN_MAX:
             del self._known[next(iter(self._known))]
         return known

@@ -58,7 +58,8 @@ class Links:
                     link.peer = PeerId(contact.peer) if is_own else await dial_miner(self.transport, contact)
                     return link.peer
                 except (NotReachable, ChainAccessError) as error:
-                    link.problem, link.next_dial = str(error), clock() + REDIAL_SECONDS
+                    link.problem = str(error)
+                    link.next_dial = clock() + REDIAL_SECONDS
         raise HostNotReached(f"the host 0x{miner.hex()} is not reachable: {link.problem}")
 
     async def call(self, miner: Address, call: Call, seconds: float = CALL_SECONDS) -> bytes:

@@ -134,7 +134,8 @@ class _Worker(process.Worker):
             return app, self.turn(app, request, request.other, seed, (versions.START, versions.SERVE))
         if settings.kind == "wasi":
             module = versions.read_file(version, versions.PROGRAM, read)
-            app.program, app.size = self.compile(module, ""), 4 * len(module)
+            app.program = self.compile(module, "")
+            app.size = 4 * len(module)
         return app, Frame(channel.DONE)
 
     def turn(

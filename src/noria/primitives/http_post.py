@@ -18,7 +18,8 @@ class HttpPoster:
 
     def __init__(self, url: SplitResult, headers: Mapping[str, str]) -> None:
         self._tls = ssl.create_default_context() if url.scheme == "https" else None
-        self._host, self._port = url.hostname or "", url.port or (443 if self._tls else 80)
+        self._host = url.hostname or ""
+        self._port = url.port or (443 if self._tls else 80)
         self._headers = headers
         self._idle: list[HTTPConnection] = []
         self._is_closed = False

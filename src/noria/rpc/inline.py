@@ -52,7 +52,8 @@ class InlineCalls:
         """Call ``function`` on the loop, if `may_run` has allowed it."""
         began = time.monotonic()
         if began - self._read_at > _READING_SECONDS:
-            self._read_at, self._processor = began, time.thread_time()
+            self._read_at = began
+            self._processor = time.thread_time()
         try:
             return function(*args, **kwargs)
         finally:

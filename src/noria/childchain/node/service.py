@@ -130,7 +130,8 @@ class ChildNode:
                 self.operator.committer.reap()
             await self.follower.step()
             await (self._head.follow_parent() if self.operator is None else self.operator.step())
-            self._safe, self._final = self.replica.safe, self.replica.final
+            self._safe = self.replica.safe
+            self._final = self.replica.final
             self.state = await read_child(self.replica.access, self.replica.child)
             self.shortage = await self.follower.shortage(self.state.locked if self.state else 0)
             if self.shortage and time.monotonic() >= self._shortage_logged + REPEAT_SECONDS:

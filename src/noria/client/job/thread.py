@@ -129,7 +129,8 @@ class JobThread:
             self._connected: Connected = self._threads.ask(
                 connect(settings.node, self._warn_network), CONNECT_SECONDS
             )
-            self.url, self.facts = self._connected.access.url, self._connected.access.facts
+            self.url = self._connected.access.url
+            self.facts = self._connected.access.facts
             self.has_wages = self._threads.ask(self._connected.has_wages(), CONNECT_SECONDS)
             self.program = self._find_program()
         except BaseException:

@@ -231,7 +231,8 @@ class ChunkFuture(Future[Chunk]):
                 )
                 self._has_begun = True
             except NeedsOwnUnit:
-                self._inner, parts = None, len(calls)
+                self._inner = None
+                parts = len(calls)
             except Exception as error:
                 if not self._may_split(calls) or not isinstance(error, ArchiveTooLarge | UnencodableValue):
                     self._end(error.with_traceback(None))

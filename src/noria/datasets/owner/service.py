@@ -147,7 +147,8 @@ class Service:
         self._head_time = head.timestamp
         await self._read_new()
         self._revive()
-        self._crowd, self._is_busy = set(), self._has_more
+        self._crowd = set()
+        self._is_busy = self._has_more
         for entry in sorted(self._database.entries(*_ACTIVE), key=self._priority):
             try:
                 await self._advance(entry, final)
@@ -197,7 +198,9 @@ class Service:
         version = self._database.version()
         if version == self._version and not self._has_room:
             return
-        self._version, self._is_crowded, room = version, False, CROWD_MAX - len(self._crowd)
+        self._version = version
+        self._is_crowded = False
+        room = CROWD_MAX - len(self._crowd)
         for entry in self._database.ignored(self._now + LAST_HOUR):
             if not (is_named := self._database.names(entry.asker)) and room <= 0:
                 self._is_crowded = True

@@ -19,7 +19,8 @@ class Tokeniser:
     def __init__(self, blob: bytes) -> None:
         vocabulary = read_vocabulary(blob)
         self.texts = vocabulary.texts
-        self.blob_bytes, self.text_bytes = len(blob), sum(map(len, self.texts))
+        self.blob_bytes = len(blob)
+        self.text_bytes = sum(map(len, self.texts))
         self.settings = vocabulary.settings
         self._tokens = vocabulary.tokens
         self._merges = vocabulary.merges

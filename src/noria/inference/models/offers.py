@@ -168,4 +168,5 @@ class OfferedModels:
             await install_from_peers(transport, [peer], program, self._store)
         except ModelProblem as error:
             _log.warning("model_not_installed", program=program.hex(), reason=str(error))
-            self._failed, self._failure = (peer, program), str(error)[:REASON_CHARACTERS_MAX]
+            self._failed = (peer, program)
+            self._failure = str(error)[:REASON_CHARACTERS_MAX]

@@ -94,14 +94,17 @@ class Reader:
     def _before_thought(self) -> None:
         text = self._held.lstrip(BLANKS)
         if text.startswith(THOUGHT_START):
-            self._held, self._step, self._has_thought = text[len(THOUGHT_START) :], self._in_thought, True
+            self._held = text[len(THOUGHT_START) :]
+            self._step = self._in_thought
+            self._has_thought = True
         elif not THOUGHT_START.startswith(text):
             self._step = self._before_answer
 
     def _in_thought(self) -> None:
         self._reasoning = (self._reasoning + self._until(THOUGHT_END)).lstrip(BLANKS)
         if THOUGHT_END in self._held:
-            self._held, self._step = self._held.partition(THOUGHT_END)[2], self._before_answer
+            self._held = self._held.partition(THOUGHT_END)[2]
+            self._step = self._before_answer
 
     def _before_answer(self) -> None:
         text = self._held.lstrip(BLANKS)

@@ -45,7 +45,8 @@ class OutputStream:
     def confirm(self, offset: int) -> None:
         """Drop the sent bytes before `offset`."""
         count = max(0, min(offset - self._confirmed, len(self._unconfirmed)))
-        self._unconfirmed, self._confirmed = self._unconfirmed[count:], self._confirmed + count
+        self._unconfirmed = self._unconfirmed[count:]
+        self._confirmed = self._confirmed + count
 
     def can_send(self, spare_fuel: int) -> bool:
         """Return whether the next write fits in a message and needs at most this much further fuel."""

@@ -374,7 +374,8 @@ class UnitScheduler:
         job = None if unit.assignment.keys is None else unit.assignment.record.job
         on_output = None
         if unit.stream is not None:
-            unit.stream.input, unit.stream.input_bytes = blob_id(data), len(data)
+            unit.stream.input = blob_id(data)
+            unit.stream.input_bytes = len(data)
             on_output = partial(self._on_output, unit)
         folder = None if unit.folder is None else unit.folder.source
         future: UnitFuture[FinishedUnit] = UnitFuture(

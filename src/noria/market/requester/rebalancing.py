@@ -165,14 +165,17 @@ class Rebalancer:
                 return
             share = min(self._plan.share, self._budget.available)
             await self._chain.extend(job, share)
-            self._drawn, self._drawn_at, self._is_draw_refused = count + 1, self._clock(), False
+            self._drawn = count + 1
+            self._drawn_at = self._clock()
+            self._is_draw_refused = False
             self._extend_at = self._clock() + 1.0
         except ChainAccessError as error:
             LOGGER.info("could not draw another miner for job %s: %s", job, error)
             is_refused = isinstance(error, CallReverted | TransactionReverted | InsufficientFunds)
             if is_growth:
                 # A draw that the job needs later still gets its own attempt.
-                self._may_grow, self._grow_at = not is_refused, self._clock() + EXTEND_PAUSE_SECONDS
+                self._may_grow = not is_refused
+                self._grow_at = self._clock() + EXTEND_PAUSE_SECONDS
                 return
             self._extend_at = self._clock() + EXTEND_PAUSE_SECONDS
             self._is_draw_refused |= is_refused

@@ -113,7 +113,8 @@ class Scheduler:
             self._estimates, local_runs, spawn=spawn, found=self._on_estimate, clock=clock
         )
         self._table = UnitTable(replicas, self._ended)
-        self.assignments, self.counts = self._table.assignments, self._table.counts
+        self.assignments = self._table.assignments
+        self.counts = self._table.counts
         self._reservations = Reservations(self._table, budget, self._estimates, self._probes, clock)
         self._verifier = ResultVerifier(
             self._table,
@@ -126,7 +127,8 @@ class Scheduler:
             warn=warn,
             clock=clock,
         )
-        self._audits, self.reruns = self._verifier.audits, self._verifier.reruns
+        self._audits = self._verifier.audits
+        self.reruns = self._verifier.reruns
         self._stragglers = StragglerDetector()
         self._numbers: dict[int, int] = {}
         self.placement = Placement(self._table, can_run_locally=local_runs is not None)
@@ -340,7 +342,8 @@ class Scheduler:
             self._table.request_replica(state)
         if self._estimates.expected(unit) is None:
             self._probes.ordered(unit)
-        state.is_started, state.first_at = True, state.first_at or self._clock()
+        state.is_started = True
+        state.first_at = state.first_at or self._clock()
         self._table.active[state] = None
         return True
 

@@ -67,7 +67,8 @@ class StallTimer:
             Whether slow work is in progress, or the job has nothing to wait for.
         """
         if is_moving or signs != self._seen:
-            self._seen, self._since = signs, self._clock()
+            self._seen = signs
+            self._since = self._clock()
 
     def reset(self) -> None:
         """Restart the timer."""

@@ -132,7 +132,9 @@ class WorkUnit:
             raise ValueError(f"an input must have 1 to {most} parts, not {len(self.parts)}")
         if self.folder is not None and self.closing is not None:
             raise ValueError("a confidential unit must hold its files in a sealed part, or miners read them")
-        self._body, self.parts, self.base_limit = self.parts, (), self.fuel_limit
+        self._body = self.parts
+        self.parts = ()
+        self.base_limit = self.fuel_limit
         self.limit_to(self.fuel_limit)
 
     def with_callbacks(
@@ -154,7 +156,8 @@ class WorkUnit:
     def limit_to(self, fuel_limit: int) -> None:
         """Set the fuel limit and recompute the unit id, which depends on it."""
         if (parts := self.parts_for(fuel_limit)) != self.parts:
-            self.parts, self.input_bytes = parts, sum(len(part.data) for part in parts)
+            self.parts = parts
+            self.input_bytes = sum(len(part.data) for part in parts)
             self.input_id = input_id(parts)
         self.fuel_limit = fuel_limit
         self.unit_id = unit_id(self.named_program, self.input_id, fuel_limit)

@@ -59,7 +59,8 @@ class Exchange:
         """Update `milliseconds`, and raise if the call or the worker has taken too long."""
         now = time.monotonic()
         self._since += max(0, now - max(self._checked, self._since) - PAUSE_SECONDS_MAX)
-        self._checked, seconds = now, now - self._since
+        self._checked = now
+        seconds = now - self._since
         if self.is_running:
             self.milliseconds = min(round(seconds * 1000), self._call.seconds * 1000)
             if seconds > self._call.seconds:

@@ -146,7 +146,8 @@ class Reachability:
             del nodes[:ASKED_AT_ONCE]
         if results or listening != self._checked_with:
             self._record(list(results.values()))
-        self._checked_with, self._witnesses = listening, frozenset(results)
+        self._checked_with = listening
+        self._witnesses = frozenset(results)
         return bool(results) or not failed
 
     def _record(self, results: Sequence[DialBack]) -> None:

@@ -273,11 +273,13 @@ class Discovery:
         while True:
             await next_tick(POLL_SECONDS)
             if not self._is_alone():
-                self._isolation, due = None, loop.time() + ALONE_SECONDS
+                self._isolation = None
+                due = loop.time() + ALONE_SECONDS
             elif loop.time() >= due and (entries := self.entries()):
                 line = await explain_isolation(self._transport, entries)
                 if self._is_alone():
-                    self._isolation, due = line, loop.time() + REPEAT_SECONDS
+                    self._isolation = line
+                    due = loop.time() + REPEAT_SECONDS
                     _log.warning("no_peers", reason=line)
                     self._report(line)
 

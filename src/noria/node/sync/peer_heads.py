@@ -73,7 +73,8 @@ class PeerHeads:
             self._peers[peer] = known
         known.status = status
         if not self._has_unknown_head(status) or not self._has_unknown_head(known.awaited):
-            known.awaited, known.awaited_since = status, loop_time()
+            known.awaited = status
+            known.awaited_since = loop_time()
         return status.head_height > self._chain.head.node.height or self.has_diverged(peer)
 
     def forget(self, peer: PeerId) -> None:
@@ -107,7 +108,8 @@ class PeerHeads:
         """Record that sync now fetches a peer's whole branch, and ask the peer last next time."""
         known = self._peers.pop(peer, None)
         if known is not None:
-            known.awaited, known.awaited_since = known.status, loop_time()
+            known.awaited = known.status
+            known.awaited_since = loop_time()
             self._peers[peer] = known
 
     def set_first_height(self, peer: PeerId, height: int) -> None:

@@ -226,20 +226,28 @@ class FunctionCapture:
     def fork(self, guest: GuestModules, hints: WalkHints) -> FunctionCapture:
         """Return a capture that continues from this one with its own list of steps."""
         graph = FunctionCapture(guest, hints, self.options)
-        graph.sources, graph.caches = list(self.sources), list(self.caches)
-        graph.carried, graph.modules_used = dict(self.carried), dict(self.modules_used)
+        graph.sources = list(self.sources)
+        graph.caches = list(self.caches)
+        graph.carried = dict(self.carried)
+        graph.modules_used = dict(self.modules_used)
         graph.has_lookups = self.has_lookups
         graph.texts = self.texts
         graph.refusals = dict(self.refusals)
         graph.first = self.first + len(self.steps)
-        graph.numbers, graph.kept = dict(self.numbers), list(self.kept)
-        graph.module_steps, graph.bound = dict(self.module_steps), dict(self.bound)
-        graph.classes, graph.names = dict(self.classes), dict(self.names)
-        graph.abstract, graph.registered = list(self.abstract), dict(self.registered)
+        graph.numbers = dict(self.numbers)
+        graph.kept = list(self.kept)
+        graph.module_steps = dict(self.module_steps)
+        graph.bound = dict(self.bound)
+        graph.classes = dict(self.classes)
+        graph.names = dict(self.names)
+        graph.abstract = list(self.abstract)
+        graph.registered = dict(self.registered)
         graph.cells = dict(self.cells)
         graph.locations = dict(self.locations)
-        graph.used_names, graph.unsent = set(self.used_names), list(self.unsent)
-        graph.module_values, graph.namespaces = list(self.module_values), dict(self.namespaces)
+        graph.used_names = set(self.used_names)
+        graph.unsent = list(self.unsent)
+        graph.module_values = list(self.module_values)
+        graph.namespaces = dict(self.namespaces)
         graph.compares_identity = self.compares_identity
         graph.traits = self.traits
         graph.sets_attributes = self.sets_attributes

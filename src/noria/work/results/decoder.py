@@ -66,10 +66,12 @@ class _ResultDecoder(ScienceDecoder):
     budget: Budget
 
     def load(self) -> None:
-        self.containers, self.values = self.budget.containers, self.budget.values
+        self.containers = self.budget.containers
+        self.values = self.budget.values
 
     def save(self) -> None:
-        self.budget.containers, self.budget.values = self.containers, self.values
+        self.budget.containers = self.containers
+        self.budget.values = self.values
 
     def checked(self, what: str, function: Callable[..., Any], *parts: Any) -> Any:
         try:

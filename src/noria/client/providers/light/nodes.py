@@ -242,7 +242,8 @@ class Nodes:
         except (FalseProof, InvalidMessage) as error:
             self.accuse(node.peer, str(error))
         except (RequestRefused, Unproven) as error:
-            node.refusals, node.problem = node.refusals + 1, plain_text(str(error))
+            node.refusals = node.refusals + 1
+            node.problem = plain_text(str(error))
             if node.refusals >= REFUSALS_MAX:
                 self.rotate(node, node.problem)
         except TransportError as error:

@@ -168,11 +168,13 @@ class ChainTracker:
             if self._wall() >= due:
                 try:
                     await self._anchor()
-                    self._problem, due = None, self._wall() + period
+                    self._problem = None
+                    due = self._wall() + period
                 except NodeUnreachable:
                     continue
                 except LightError as error:
-                    self._problem, due = error, self._wall() + STALE_SECONDS
+                    self._problem = error
+                    due = self._wall() + STALE_SECONDS
 
     # ------------------------------------------------------------ headers
 

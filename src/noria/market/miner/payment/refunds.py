@@ -161,7 +161,8 @@ class RefundDuty:
             return True
         limit = GIFT_FUEL * await read_floor_price(self._access)
         if self._clock() >= self._given_since + GIFT_SECONDS:
-            self._given_wei, self._given_since = 0, self._clock()
+            self._given_wei = 0
+            self._given_since = self._clock()
         if self._given_wei + fee > limit:
             return False
         self._given_wei += fee

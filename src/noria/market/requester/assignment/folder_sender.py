@@ -120,7 +120,8 @@ class FolderSender:
         folder = source.folder
         # A miner without room has kept the manifest.
         missing = await transfer.open(folder, asks_first=orders.folders.lacks_room)
-        orders.folders.total_bytes, began = sum(missing.values()), loop_time()
+        orders.folders.total_bytes = sum(missing.values())
+        began = loop_time()
         if await transfer.run(
             missing,
             partial(transfer.put, source),

@@ -270,7 +270,8 @@ class AssignmentState:
 
     def on_key_delivered(self) -> None:
         """Become ready, now that the enclave has the job's key."""
-        self._lacks_key, self._number_at_key = False, self._replicas.highest_number
+        self._lacks_key = False
+        self._number_at_key = self._replicas.highest_number
         if self.channel.state is ChannelState.ATTESTING:
             self.channel.set_ready()
             self._events.fill()

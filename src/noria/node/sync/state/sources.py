@@ -53,7 +53,9 @@ class _Source:
 
     def rest(self, problem: str) -> None:
         self.rest_seconds = min(max(2 * self.rest_seconds, REST_SECONDS), REST_SECONDS_MAX)
-        self.problem, self.open_max, self.ready_at = problem, 1, loop_time() + self.rest_seconds
+        self.problem = problem
+        self.open_max = 1
+        self.ready_at = loop_time() + self.rest_seconds
 
     def exclude(self, problem: str) -> None:
         self.problem = problem
@@ -85,7 +87,8 @@ class Sources:
 
     def turn_to(self, subject: str) -> None:
         """Name the data of the next requests. Peers that lacked the previous data may have this."""
-        self._subject, self._answered_at = subject, loop_time()
+        self._subject = subject
+        self._answered_at = loop_time()
         for source in self._sources.values():
             source.excluded = False
 
@@ -107,7 +110,8 @@ class Sources:
                 asked = [peer for peer, _ in attempts.values()]
                 if (not asked or loop_time() >= stalls_at) and (peer := self._choose(asked)):
                     source = self._sources[peer]
-                    source.open, source.ready_at = source.open + 1, loop_time() + PACE_SECONDS
+                    source.open = source.open + 1
+                    source.ready_at = loop_time() + PACE_SECONDS
                     attempts[asyncio.create_task(self._ask(peer, source, protocol, request))] = peer, source
                     stalls_at = loop_time() + max(QUICK_SECONDS, STALL_FACTOR * self._usual_seconds)
                 if not attempts:
