@@ -118,3 +118,7 @@ def test_the_main_help_has_panels_and_begins_with_a_job(capsys: pytest.CaptureFi
     assert re.findall(r"╭─ (\w+)", text) == panels
     assert "noria network up" in text
     assert "noria job run" in text
+
+
+def test_a_repeated_argument_has_one_ellipsis() -> None:
+    assert "URL... " in noria_here("oracle", "new", "--help").stdout

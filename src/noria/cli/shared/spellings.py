@@ -28,7 +28,9 @@ class _Argument(TyperArgument):
         """Show no type beside the name."""
 
     def get_usage_pieces(self, ctx: Any) -> list[str]:
-        return [piece.replace("{", "").replace("}", "") for piece in super().get_usage_pieces(ctx)]
+        pieces = [piece.replace("{", "").replace("}", "") for piece in super().get_usage_pieces(ctx)]
+        # Typer adds its own dots to a name that has them already.
+        return [piece.removesuffix("...") if piece.count("...") > 1 else piece for piece in pieces]
 
 
 def respell(command: Any) -> None:

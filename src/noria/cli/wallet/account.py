@@ -75,7 +75,7 @@ def import_account(
 
     A version 3 key file keeps its existing password.
     """
-    content = read_secret_file(file, "FILE")
+    content = read_secret_file(file, "the key file")
     if content.lstrip().startswith("{"):
         password = read_password(password_file, f"Password for {file.name}")
         private_key = decrypt_key_file(content.encode(), password, name=str(file))

@@ -12,13 +12,12 @@ from noria.cli.shared import render
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption
 from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions, private_key_of
-from noria.cli.shared.node_access import RpcVariableOption, amount_option, rpc_url
+from noria.cli.shared.node_access import RpcVariableOption, address_option, amount_option, rpc_url
 from noria.cli.shared.output import json_text, note
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption
 from noria.client.providers.endpoint import Endpoint, parse_quantity
 from noria.client.providers.endpoint_sending import Payment, await_receipt, send_signed, send_unlocked
 from noria.client.providers.node_url import DEFAULT_URL
-from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import parse_data
@@ -92,8 +91,8 @@ def send(
     includes it. The exit code is 1 if the transaction fails.
     """
     with bad_argument(ValueError):
-        payment = Payment(parse_address(to), parse_amount(value), parse_data(data))
-        expected = parse_address(sender) if sender is not None else None
+        payment = Payment(address_option(to, "--to"), parse_amount(value), parse_data(data))
+        expected = address_option(sender, "--from") if sender is not None else None
     keys = KeyOptions(sender, private_key_file, keystore, password_file)
     if child is not None:
         from noria.cli.child.payment import send_on_child
