@@ -120,5 +120,5 @@ def test_the_main_help_has_panels_and_begins_with_a_job(capsys: pytest.CaptureFi
     assert "noria job run" in text
 
 
-def test_a_repeated_argument_has_one_ellipsis() -> None:
-    assert "URL... " in noria_here("oracle", "new", "--help").stdout
+def test_a_repeated_argument_has_one_ellipsis(capsys) -> None:
+    assert "URL... " in noria_here(capsys, "oracle", "new", "--help").stdout
