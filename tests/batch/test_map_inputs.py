@@ -396,7 +396,10 @@ def test_a_table_may_come_through_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_pa
     thread.start()
     with os.fdopen(reading, "rb") as source:
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(source))
-        with open_inputs("-", parameters_of(FUNCTION, tmp_path), InputFormat()) as inputs:
+        with (
+            pytest.warns(UserWarning, match="'01' in row 50002"),
+            open_inputs("-", parameters_of(FUNCTION, tmp_path), InputFormat()) as inputs,
+        ):
             found = list(inputs.calls)
     thread.join()
     assert (len(found), inputs.total) == (50_001, 50_001)
