@@ -14,9 +14,9 @@ from typing import Any
 from unittest.mock import patch
 
 from eth_abi.abi import decode, encode
-from eth_account import Account
 
 from noria._core import BlockAttributes, CallResult, Engine, Header, decode_transaction
+from noria.bindings.transactions import sign_transaction
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.block_start import Ballot, SlotStart
 from noria.execution.consensus_state import ConsensusState
@@ -36,7 +36,7 @@ from noria.execution.system_contracts import (
     WORK_LEDGER,
 )
 from noria.primitives.hashes import blake3, keccak256
-from noria.primitives.keys import BlsSecretKey
+from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import NOR, Address, BlsPublicKey, BlsSignature, Hash32, Wei
 from tests.contracts.chain import revert_reason
 
@@ -330,22 +330,19 @@ class Network:
         """Like `send`, with raw calldata."""
         account = accounts()[sender]
         nonce = self.nonces.get(account.address, 0)
-        signed = Account.sign_transaction(
-            {
-                "type": 2,
-                "chainId": self.spec.chain_id,
-                "nonce": nonce,
-                "to": to,
-                "value": value,
-                "gas": gas,
-                "maxFeePerGas": 10**10,
-                "maxPriorityFeePerGas": 0,
-                "data": data,
-            },
-            account.private_key,
+        signed = sign_transaction(
+            PrivateKey(account.private_key),
+            chain_id=self.spec.chain_id,
+            nonce=nonce,
+            tip=0,
+            fee=10**10,
+            gas=gas,
+            to=to,
+            value=value,
+            data=data,
         )
         before = self.engine.head
-        header = self.extend([decode_transaction(bytes(signed.raw_transaction))])
+        header = self.extend([decode_transaction(signed)])
         self.nonces[account.address] = nonce + 1
         receipt: dict[str, Any] = json.loads(self.engine.receipt_json(header.hash, 0) or b"{}")
         if receipt["status"] != "0x1":
