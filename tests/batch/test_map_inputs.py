@@ -142,6 +142,7 @@ def test_a_damaged_line_harms_no_other(tmp_path: Path) -> None:
 # ---------------------------------------------------------------- tables
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

@@ -47,7 +47,7 @@ def test_results_are_found_again_by_line_and_unit(tmp_path: Path) -> None:
                 results.lookup(line, unit)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(lines=st.permutations(range(1, 8)), cut=st.integers(0, 10_000), data=st.data())
 def test_wherever_it_was_cut_the_rest_completes_it(lines: list[int], cut: int, data: st.DataObject) -> None:
     with TemporaryDirectory() as folder:

@@ -40,7 +40,7 @@ async def test_killed_while_it_does_not_wait_for_the_disk_an_engine_has_every_bl
         assert not (store_path(data_dir) / MARK).exists()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_after_a_power_cut_the_engine_is_made_again_from_the_blocks(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

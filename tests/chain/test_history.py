@@ -131,7 +131,7 @@ class History:
                 assert known or engine.transaction_location(tx_hash) is not None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 async def test_what_the_pool_offers_can_be_mined(
     seed: int, make_chain: MakeChain, tmp_path: Path, spec: ChainSpec, dev_keys: list[DevAccount]

@@ -92,6 +92,7 @@ def with_input(node: Node, block: Block, like: Block) -> bytes:
     return encode_sent_block(SentBlock(encode_block(block), body.input))
 
 
+@pytest.mark.long
 def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

@@ -20,7 +20,7 @@ COMMANDS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
 def test_help_explains_and_shows_an_example(command: list[str]) -> None:
     outcome = noria(*command, "--help")
@@ -39,7 +39,7 @@ def test_version_is_that_of_the_package() -> None:
     assert (outcome.returncode, outcome.stdout) == (0, f"noria {version('noria')}\n")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "word"),
     [

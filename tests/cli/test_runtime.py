@@ -50,6 +50,7 @@ def test_a_damaged_runtime_is_reported(nowhere: dict[str, str]) -> None:
     assert_one_line_error(done, 1, "is not the pinned runtime python", "noria runtime install python")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [

@@ -136,6 +136,7 @@ def test_dask_computes_on_an_executor(science):
         assert da.arange(100_000, chunks=-1).sum().compute(scheduler=made) == 4_999_950_000
 
 
+@pytest.mark.long
 def test_a_graph_that_shuffles_through_a_folder_is_refused():
     import dask.bag
 

@@ -152,6 +152,7 @@ def test_a_miner_that_has_lost_the_program_is_brought_it_again(opened: Opened) -
         assert [assignment.state for assignment in program.stats().places] == ["ready", "ready"]
 
 
+@pytest.mark.long
 def test_a_miner_that_never_has_the_program_is_given_up(opened: Opened) -> None:
     # This miner expects a different program, so it rejects every upload.
     with opened(ECHO, behaviour=[Behaviour(workers=1), Behaviour(workers=1), Behaviour(workers=1)]) as made:

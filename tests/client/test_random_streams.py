@@ -163,6 +163,7 @@ def test_equal_inputs_of_a_program_get_different_fuel_limits():
         streams.fuel_offset(what, 64 * 16)
 
 
+@pytest.mark.long
 def test_equal_lines_differ_and_resume_unchanged(tmp_path):
     script, output = tmp_path / "draw.py", tmp_path / "out"
     script.write_text("import random\nown = random.Random(1)\ndef main(n):\n    return random.random()\n")

@@ -294,7 +294,7 @@ async def test_the_fork_installs_the_market_and_keeps_the_pool(tmp_path):
         ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_no_wei_is_stranded(chain, seed):
     """Random calls, valid or not. A model says who must hold each wei once all requests have ended."""

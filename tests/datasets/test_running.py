@@ -66,6 +66,7 @@ def test_printed_text_exceptions_written_files_returned_objects(data, capfd, cap
     assert {path.name: path.read_text() for path in data.iterdir()} == {"patients.csv": SECRET}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("body", "cause"),
     [

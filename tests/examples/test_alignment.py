@@ -113,7 +113,7 @@ def run(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     python_runtime()
     family = tmp_path / "family.fasta"

@@ -149,7 +149,7 @@ def test_a_full_disk_leaves_nothing_behind(keystore: Keystore, monkeypatch: pyte
     assert list(account.path.parent.iterdir()) == [account.path]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_geth_test_vector_opens() -> None:
     assert decrypt_key_file(json.dumps(VECTOR).encode(), "testpassword").hex() == VECTOR_KEY
 
@@ -284,7 +284,7 @@ def test_dev_account_count_is_bounded(count: int) -> None:
         dev_accounts(count)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_recursion_limit_stays_as_it_was() -> None:
     shown = "import sys; print(sys.getrecursionlimit())"
     used = "from noria.execution.accounts import dev_accounts; dev_accounts(11)"

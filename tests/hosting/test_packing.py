@@ -47,6 +47,7 @@ def paths(packed: Packed, top: str) -> set[str]:
     return {name for name in names if not name.startswith(("dbm/", "wsgiref/", "socketserver.py"))}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("files", "target", "entry"),
     [

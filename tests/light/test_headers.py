@@ -75,7 +75,7 @@ def test_headers_that_arrive_twice_change_nothing() -> None:
     assert start().extend(sent[:12], LATER).extend(sent[5:], LATER) == start().extend(sent, LATER)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_lottery_confirms_blocks_of_many_small_miners_and_none_of_a_third() -> None:
     rows = miners(range(600))
     chain = start(rows, epoch_slots=1024)

@@ -57,7 +57,7 @@ def script(tmp_path):
     return script
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_loaded_module_runs_again(script):
     options = """
         import argparse, pathlib
@@ -77,7 +77,7 @@ def test_no_loaded_module_runs_again(script):
     script(text, "--rate", "5", options=options, **{"table.txt": "7"})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_change_between_equal_submits_arrives(script):
     lab = """
         import functools
@@ -112,7 +112,7 @@ def test_every_change_between_equal_submits_arrives(script):
     script(text, lab=lab)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
     text = """
         import lab
@@ -131,7 +131,7 @@ def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
     script(text, lab=MODEL)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
     text = """
         RATE = 1
@@ -145,7 +145,7 @@ def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
     script(text)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_initializer_runs_once_and_its_changes_stay(script):
     text = """
         import decimal, sqlite3, string, lab
@@ -170,7 +170,7 @@ def test_an_initializer_runs_once_and_its_changes_stay(script):
     script(text, lab=MODEL)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_stays_loaded_hides_no_later_change(script):
     lab = """
         MODEL, RATE, X = None, 1, 0
@@ -234,7 +234,7 @@ def test_a_repeated_statement_has_its_first_effect(script):
     script(text, lab=lab, looping=looping, data="ORDER = list(range(20))")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_what_code_names_is_sent(script):
     lab = """
         import os
@@ -258,7 +258,7 @@ def test_only_what_code_names_is_sent(script):
     script(text, lab=lab)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_module_that_cannot_be_copied_is_imported_again_with_one_warning(script):
     store = """
         import sqlite3, settings
@@ -284,7 +284,7 @@ def test_a_module_that_cannot_be_copied_is_imported_again_with_one_warning(scrip
     script(text, store=store, settings="def rate(value=1): return value")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_miss_is_loud_even_if_the_call_hides_it(script):
     text = """
         import pickle, sqlite3, lab
@@ -310,7 +310,7 @@ def test_a_miss_is_loud_even_if_the_call_hides_it(script):
     script(text, lab="SIZE = 2\nclass Net:\n    def size(self): return SIZE")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_package_brings_the_data_that_it_names(script):
     tables = """
         import importlib.resources, os, pathlib
@@ -334,7 +334,7 @@ def test_a_package_brings_the_data_that_it_names(script):
     script(text.replace(".env", ".env.txt"), lab__init="", lab__tables=tables, **files)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_setting_may_name_a_class_or_a_module(script):
     text = """
         import lab.nets

@@ -292,6 +292,7 @@ async def test_a_miner_that_cannot_read_a_header_is_passed_over_and_named_as_old
     assert "older release, which takes no env=: its owner must upgrade" in str(unit.error)
 
 
+@pytest.mark.long
 async def test_a_paid_failure_is_not_repeated():
     miners = Miner(1, status=Status.FAILED), Miner(2, status=Status.FAILED)
     async with native_job(*miners) as world:
@@ -343,7 +344,7 @@ async def test_a_call_moves_after_its_miner_is_away_for_as_long_as_it_has_run():
     assert lost.side.earned == 20 * CORE_SECOND
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtual
 async def test_a_requester_that_is_offline_for_an_hour_loses_and_repeats_nothing():
     miners = Miner(1), Miner(2), Miner(3, cores=2)

@@ -436,6 +436,7 @@ async def test_a_full_batch_of_free_receipts_blocks_no_payment(world, monkeypatc
     assert int(second.last.committed) == SECOND * PRICE
 
 
+@pytest.mark.long
 async def test_only_a_native_job_may_send_a_large_folder(world, echo):  # noqa: F811
     chunks = tuple(blob_id(b"%d" % number) for number in range(FOLDER_BYTES_MAX // CHUNK_BYTES))
     folder = Folder([Entry("data", FOLDER_BYTES_MAX, chunks)], bytes_max=FOLDER_BYTES_MAX)

@@ -119,7 +119,7 @@ MESSAGES: list[tuple[bytes, Callable[[bytes], object]]] = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("kind", range(len(MESSAGES)))
 @given(
     start=st.integers(0, 400), patch=st.binary(min_size=1, max_size=4), shift=st.sampled_from([0, 0, 1, -1])

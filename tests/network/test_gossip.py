@@ -89,7 +89,7 @@ async def test_a_stopped_process_blocks_no_peer_and_is_not_banned() -> None:
         assert await hub.ask("bans", answer="bans") == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_killed_process_comes_back_under_its_name() -> None:
     async with nodes(3) as (hub, killed, other):
         name = killed.peer_id
@@ -165,7 +165,7 @@ async def test_a_message_beyond_the_topic_s_size_counts_as_invalid() -> None:
         await eventually(lambda: strict.peers()[0].score < -1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_validator_may_take_its_time_and_no_more() -> None:
     slow = asyncio.Event()
     heard: list[bytes] = []

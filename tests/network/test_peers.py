@@ -180,7 +180,7 @@ async def test_total_connections_are_limited() -> None:
         await until(events, PeerEventKind.CONNECTED, fourth.peer_id)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_connection_is_read_no_faster_than_its_budget() -> None:
     async def count(request: Request) -> bytes:
         return b"%d" % len(request.data)

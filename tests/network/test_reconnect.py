@@ -8,7 +8,7 @@ from noria.network.transport import Verdict
 from tests.network.settings import config, connected, eventually, publish_until_heard, transport
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_returning_node_can_publish_once_its_old_connection_has_ended() -> None:
     async with connected(config(), config()) as (peer, old):
         peer.subscribe("votes", lambda message: Verdict.ACCEPT)

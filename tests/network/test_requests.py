@@ -261,7 +261,7 @@ async def test_retries_are_limited() -> None:
         assert server.statistics()["requests_refused"] == 3
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_outbound_requests_stay_below_the_stream_limit() -> None:
     # The server refuses nothing, because quick refusals would keep the client below its limit.
     async with connected(config(peer_requests_open=200), config(own_requests_open=256)) as (server, client):
@@ -276,7 +276,7 @@ async def test_outbound_requests_stay_below_the_stream_limit() -> None:
         assert [peer.peer for peer in client.peers()] == [server.peer_id]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_own_requests_are_bounded() -> None:
     async with connected(config(), config(own_requests_open=2)) as (server, client):
         server.serve(ECHO, hang)

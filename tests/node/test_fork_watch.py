@@ -81,7 +81,7 @@ def test_strangers_fill_neither_memory_nor_the_status() -> None:
     assert (watch.problems(), watch.has_split(PEER)) == ([], False)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_node_without_a_fork_warns_parts_unpunished_and_keeps_signing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

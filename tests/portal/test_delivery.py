@@ -43,6 +43,7 @@ async def test_the_operator_ignores_a_request(farm, child):
     assert await child.access.balance(STRANGER.address) >= status.closed.cost > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_answered", [True, False])
 async def test_the_operator_is_gone(farm, child, is_answered):
     """The user removes it. Forced calls wait for the window, and then either call closes the request."""
@@ -112,6 +113,7 @@ async def test_it_repeats_a_callback_of_the_main_chain(farm):
     assert (await deliver_on_main(farm.access, ALICE, await farm.status(asked.id), print)).is_done
 
 
+@pytest.mark.long
 async def test_the_sender_earns_a_low_reward_back_and_passes_the_letter_on(farm, child, user):
     other = await farm.child(relayer=False)
     up, across = await child.message(farm, 1), await child.message(other, 1)

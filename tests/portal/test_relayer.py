@@ -154,6 +154,7 @@ async def test_it_expires_what_the_panel_ignores(farm, child):
     assert await child.wealth() > wealth
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stage", ["not_relayed", "with_panel", "not_forwarded", "in_inbox"])
 async def test_a_killed_relayer_continues_and_pays_nothing_twice(farm, child, stage):
     before, asked = await sent(farm, child), await child.ask()

@@ -357,7 +357,7 @@ def test_another_build_is_refused():
         memory.check_layout()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_compiled_modules_match_their_source():
     names = sorted(path.stem for path in patch_code.FOLDER.glob("[a-z]*.py"))
     assert patch_code.module_names() == names

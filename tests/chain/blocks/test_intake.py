@@ -108,6 +108,7 @@ def test_a_body_that_is_not_the_headers_does_not_lock_out_the_true_one(tmp_path:
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("more", [[b""], [b"", b""], [b"\x02"], [[]]])
 def test_a_body_with_something_at_its_end_goes_no_further(tmp_path: Path, more: list[rlp.RlpItem]) -> None:
     async def story() -> None:

@@ -61,6 +61,7 @@ async def test_the_owner_of_a_dead_operator_gets_the_whole_bond_back(shop):
     await assert_leaves_with(owner, 5 * NOR + BOND)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fraud", ["mint", "outbox-root"])
 @pytest.mark.parametrize("honest_turns", [0, 1, 3])
 async def test_a_thief_is_slashed(shop, alice, fraud, honest_turns):

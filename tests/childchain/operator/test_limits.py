@@ -38,7 +38,7 @@ async def rated(tmp_path, monkeypatch):
         yield shop
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_300_full_entries_do_not_stop_a_child_with_the_lowest_rate(rated):
     async with rated.node() as node:
         await flood(rated.parent, 3)

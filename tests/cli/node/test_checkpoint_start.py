@@ -76,7 +76,7 @@ def assert_history_is_missing(node, block_hash):
     assert node.quantity("eth_gasPrice") > 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_node_starts_at_the_printed_checkpoint_and_later_has_all_history(
     config, tmp_path, monkeypatch
 ):

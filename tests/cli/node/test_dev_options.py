@@ -38,6 +38,7 @@ def test_a_command_line_of_anvil():
             rpc(node.url, "anvil_reset")
 
 
+@pytest.mark.long
 def test_contracts_of_any_size():
     with noria_dev("--disable-code-size-limit", "--disable-block-gas-limit") as node:
         receipt = deploy(node.url, 300_000)
@@ -70,6 +71,7 @@ def test_a_state_file_lasts_from_run_to_run(tmp_path):
     assert file.read_text() == text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "words"),
     [
@@ -135,6 +137,7 @@ def test_the_stand_in_answers_the_commands_and_refuses_feeds(tmp_path, dev_keys)
             assert node.stop() == (0, "", "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "words"),
     [

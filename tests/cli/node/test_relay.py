@@ -38,7 +38,7 @@ def test_the_option_sets_only_what_it_names():
     assert relay_settings([f"{own}\n", "off", own]) == {"relay": "off", "own_relays": (own,)}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_relay_serves_only_its_miners_and_obeys_ctrl_c(tmp_path):
     async with AsyncExitStack() as stack:
         miner, stranger = await start(stack, ROOT), await start(stack, ROOT)

@@ -83,7 +83,7 @@ def test_a_folder_is_searched_and_one_failure_decides(example: Path, tmp_path: P
     assert "1 failed" in outcome.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b"\xff\xfe", b'{"a": {"env": 1}}', b"[" * 200_000])
 def test_a_malformed_file_is_one_failed_line(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "malformed.json"

@@ -91,7 +91,7 @@ def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
     assert 0 < now - 1_767_225_600 < 60
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "arguments", "code", "words"),
     [
@@ -146,7 +146,7 @@ def test_the_log_is_bounded(tmp_path: Path) -> None:
     assert 60_000 < len(done.stderr) < 70_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_script_that_cannot_be_read_is_reported(tmp_path: Path) -> None:
     assert_one_line_error(noria("run", tmp_path / "missing.py"), 1, "missing.py", "No such file")
     (tmp_path / "folder.py").mkdir()

@@ -108,7 +108,7 @@ def write_part():
     Path("parts/part-1.txt").write_text("[part]")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define):
     works = {case: define(f"{case[0]}\n{case[1]}", case[2]) for case in CASES}

@@ -23,6 +23,7 @@ def wait_for(condition):
         time.sleep(0.02)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("public", [True, None], ids=["public", "private by default"])
 def test_a_job_that_crosses_the_fork_pays_exactly_its_receipts(tmp_path, monkeypatch, public):
     fork_slot = int(time.time() - GENESIS_SECONDS) // SMALL.slot_seconds + 1_000

@@ -213,7 +213,7 @@ def check(text, lines):
     assert LIAR not in text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--output", "out")])
 def test_the_output_holds_the_corrected_results(run, tmp_path, second_lie_is_audited, options):
     done = run(16, *options)
@@ -233,7 +233,7 @@ def test_a_corrected_line_gets_scratch_space(run, tmp_path, second_lie_is_audite
     check(done.stdout, 16)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_resumed_run_repeats_the_lines_of_a_miner_that_is_caught_later(run, tmp_path, dice):
     output = tmp_path / "out"
     run(8, "-o", "out")
@@ -248,7 +248,7 @@ def test_a_resumed_run_repeats_the_lines_of_a_miner_that_is_caught_later(run, tm
     check(output.read_text(), 8)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_spent_budget_leaves_no_suspect_line(run, tmp_path, second_lie_is_audited):
     with pytest.MonkeyPatch.context() as patch:
         ban = Scheduler.ban

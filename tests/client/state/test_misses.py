@@ -117,6 +117,7 @@ def test_state_that_is_new_in_each_walk_is_refused(load):
         capture(id).call((study.Node(),))
 
 
+@pytest.mark.long
 def test_a_package_that_cannot_be_copied_is_imported_with_a_warning(load):
     files = {
         "lab/__init__.py": "",

@@ -230,6 +230,7 @@ SCIENTIFIC = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", PLAIN)
 def test_a_call_gives_the_scripts_result(name, sandbox, load):
     study = load(PLAIN[name], MODELS)

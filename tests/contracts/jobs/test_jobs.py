@@ -221,7 +221,7 @@ def test_in_a_later_epoch_the_draw_is_that_epochs(market: Market) -> None:
     assert changed, "the seed that was known in the epoch before is not used"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_assignment_has_its_time(market: Market, assign_within: int) -> None:
     job = market.open()
     with pytest.raises(Reverted, match="too early to assign"):

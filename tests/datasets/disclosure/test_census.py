@@ -10,7 +10,7 @@ from noria.datasets.disclosure.phrases import number_key
 from noria.datasets.disclosure.scanning import Search
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("decimals", [0, 3])
 @pytest.mark.parametrize("mark", ".,")
 def test_small_counts_and_tails_are_exact_over_many_blocks(tmp_path, decimals, mark):

@@ -91,7 +91,7 @@ def odd_file(chance):
     return "\n".join(map(";".join, rows)).encode(errors="surrogatepass")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_odd_input_never_raises(tmp_path):
     path = tmp_path / "data.csv"
     for seed in range(300 * int(os.environ.get("NORIA_CASES", "1"))):

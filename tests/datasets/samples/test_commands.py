@@ -57,6 +57,7 @@ async def test_a_file_that_no_script_reads_costs_no_gas(ward: Hospital) -> None:
     assert (find_folders(None), await ward.transactions()) == ([], 0)
 
 
+@pytest.mark.long
 async def test_a_new_wallet_draws_on_the_faucet(ward: Hospital, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NORIA_WALLET", str(Path("wallet").resolve()))
     with noria_dev("--quiet") as node:

@@ -17,6 +17,7 @@ TOO_LITTLE_IS_LEFT = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", TELLING)
 @pytest.mark.parametrize("size", [40, 400])
 def test_disguised_records_are_refused(check, kind, size):
@@ -29,6 +30,7 @@ def test_disguised_records_are_refused(check, kind, size):
                 check(to_csv(data), to_csv([header, *sample]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("size", [40, 1_000])
 def test_records_from_the_same_source_pass(check, kind, size):
@@ -75,7 +77,7 @@ def test_records_are_refused_as_copies_whatever_an_export_does(check, export):
     assert not any(cell in str(caught.value) for row in sample[1:] for cell in row[1:4])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_one_renamed_record_is_found_at_the_end_of_a_long_table(check):
     data = table(patients, 1, 60_000)
     sample = table(patients, 2, 50)

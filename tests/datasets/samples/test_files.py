@@ -42,6 +42,7 @@ def test_the_sample_contains_real_records(check, form):
         assert "Müller" not in str(caught.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
 def test_an_invented_sample_in_the_datas_form_takes_its_name(check, form):
     real, invented = (FORMS[form](f"{text},,\n\n") for text in (REAL, INVENTED))

@@ -160,6 +160,7 @@ FILES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FILES)
 def test_pandas_reads_the_sample_as_it_reads_the_data(invent, tmp_path, name):
     write, reader, options = FILES[name]

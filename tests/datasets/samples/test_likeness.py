@@ -37,6 +37,7 @@ def changed(rows, name, change):
     return [rows[0], *([*row[:column], change(row[column]), *row[column + 1 :]] for row in rows[1:])]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
 def test_a_column_in_another_form_is_refused_by_name(check, form):
     name, change = FORMS[form]

@@ -59,7 +59,7 @@ def name(value):
     return f"{'leader' if value[1] == A else 'follower'} {value[0]}" if isinstance(value, tuple) else None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("plot", FRAMES + VETOES, ids=name)
 def test_a_liar_gains_no_second_seat(plot):
     for seed in range(FIRST_SEED, FIRST_SEED + 3 * CASES, 2):
@@ -101,7 +101,7 @@ def test_a_plot_succeeds_without_a_rule(rules, plot):
         Usurper(0, rules, plot=plot).play()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "weather", "is_wary", "likely_seed", "failure"),
     [

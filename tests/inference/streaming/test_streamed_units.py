@@ -151,6 +151,7 @@ async def test_cancelling_the_job_elsewhere_ends_its_answers_and_pays_them(world
     await until(lambda: miner.assignment.record.earned == stream.cost)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["gone", "silent", "stalled"])
 async def test_another_miner_continues_an_answer(world, monkeypatch, fault):
     first, second = await world.miner(), await world.miner()

@@ -75,7 +75,7 @@ def test_a_fault_in_a_call_names_its_tool():
     assert str(error) == "`stars` in the call of 'rate' is 6, above its maximum 5"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_any_text_is_read_or_refused_without_reaching_the_summary():
     rng = random.Random(1)
     form = AnswerForm(QWEN, schema=SCHEMA)

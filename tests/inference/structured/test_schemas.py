@@ -78,7 +78,7 @@ def test_every_walk_is_valid():
             assert read(form, text) == ("", text, [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_valid_value_is_allowed_and_no_other_succeeds():
     rng = random.Random(2)
     for _ in range(30 * CASES):
@@ -93,7 +93,7 @@ def test_every_valid_value_is_allowed_and_no_other_succeeds():
             assert allows(form, text) or not is_valid, (schema, text)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_number_beyond_its_bounds_is_refused_and_never_cut():
     rng, ends = random.Random(3), [-1000, -19.5, -1, -0.05, 0, 0.001, 0.1, 1, 9.99, 10, 255, 1000]
     for _ in range(30 * CASES):
@@ -110,7 +110,7 @@ def test_a_number_beyond_its_bounds_is_refused_and_never_cut():
                 assert bool(read(form, str(value))) == validator.is_valid(value), (schema, value)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_patterns_allow_all_that_they_match():
     rng, atoms = (
         random.Random(4),
@@ -252,7 +252,7 @@ def test_a_hostile_schema_fails_quickly(name, monkeypatch):
     assert time.thread_time() - start < 10
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_malformed_tools_are_never_refused():
     rng = random.Random(6)
     words = re.findall(

@@ -272,9 +272,9 @@ MESSAGES = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.data())
-@pytest.mark.slow
 async def test_every_request_gets_a_response_or_a_named_rejection(
     miner: Miner, echo: ProgramId, data: st.DataObject
 ) -> None:

@@ -174,7 +174,7 @@ async def test_a_slow_upload_does_not_make_its_unit_a_straggler(make):
     assert sorted(len(each.uploads) for each in miners) == [0, 12]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_miner_that_takes_chunks_far_more_slowly_than_another_holds_up_no_call(make):
     miners = [miner(0, chunk_seconds=20.0), miner(1, chunk_seconds=0.1), miner(2, chunk_seconds=0.1)]
@@ -221,7 +221,7 @@ async def test_a_relayed_miner_is_spared_a_large_folder_of_small_chunks(make, ch
 ONE_FOLDER = 8 * SMALL_CHUNK
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("replicas", [1, 2])
 @virtually
 async def test_a_map_over_more_files_than_the_miners_hold_ends(make, replicas):
@@ -246,7 +246,7 @@ async def test_a_folder_that_waits_for_room_is_not_overtaken_except_by_units_wit
     assert order == [b"plain", b"a", b"b", b"c", b"d"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 @virtually
 async def test_two_full_miners_do_not_wait_for_each_other_after_a_third_has_died(make, seed):
@@ -358,7 +358,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
 @virtually
 async def test_a_miner_that_does_not_take_a_folder_is_replaced_free_of_charge(make, monkeypatch, fault):

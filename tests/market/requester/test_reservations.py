@@ -46,6 +46,7 @@ def results(wanted: list[TrackedUnit]) -> int:
     return errors.count(None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 3, 7])
 async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> None:
     price = 2 * HEAVY * PRICE

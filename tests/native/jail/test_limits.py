@@ -23,6 +23,7 @@ def assert_ends(bench, source, status, reason, **limits):
     assert bench.stdout("echo alive") == "alive\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "source",
     [
@@ -65,6 +66,7 @@ def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_pa
     assert {"--scope", "--property=CPUQuota=200%", f"--property=MemoryMax={1216 * MIB}"} <= options
 
 
+@pytest.mark.long
 def test_pages_that_processes_share_count_once(bench):
     source = """
         import os, time
@@ -91,6 +93,7 @@ def test_runaway_processes_end_only_their_call(new_bench, monkeypatch):
     assert neighbour.result(100).status == Status.OK
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "source",
     [

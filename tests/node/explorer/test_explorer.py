@@ -226,7 +226,7 @@ def test_a_refuted_block_is_remembered_after_finality_deletes_it(tmp_path):
     run_virtually(story())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_silent_miner_is_inactive_from_its_third_missed_vote(tmp_path):
     async def story():
         network = await harness.running(harness.fast_network(tmp_path, 5), 4)

@@ -180,7 +180,7 @@ async def test_a_payment_counts_if_the_issuer_is_killed_while_it_sends(
     assert issuer.chain.sent == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_payment_whose_nonce_is_taken_is_not_signed_again(issuer: Issuer) -> None:
     issuer.chain.has_halted = True
     settling = asyncio.create_task(issuer.settle(request(60 * NOR)))

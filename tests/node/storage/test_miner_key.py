@@ -55,7 +55,7 @@ def differences(logs: list[Any]) -> list[Any]:
     return [line for line in logs if line["event"] == "miner_key_differs"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_miner_whose_key_is_not_registered_signs_nothing_and_is_not_blamed(tmp_path: Path) -> None:
     async def story() -> None:
         network = Network(tmp_path, scheme=fast_network(tmp_path).scheme, signer=key_or_mistake)

@@ -55,6 +55,7 @@ async def test_try_prints_only_the_bytes_of_the_callback(world, price):
         assert outcome.stdout == ""
 
 
+@pytest.mark.long
 async def test_publish_prints_one_name_and_a_budget_and_refuses_code_that_cannot_load(world, price):
     name = load_source(price).name
     assert await world.succeed("publish", price, *TYPED) == f"0x{name.hex()}"

@@ -31,6 +31,7 @@ def test_the_compiled_code_is_current(name):
     assert compiled(source, source.read_text())["bytecode"] == (HERE / f"{name}.hex").read_text().strip()
 
 
+@pytest.mark.long
 async def test_the_callback_stores_the_temperature(world, tmp_path, capsys):
     chain, command = world.chain, [sys.executable, HERE / "website.py", "--port", "0"]
     website = await asyncio.create_subprocess_exec(*command, cwd=tmp_path, stdout=subprocess.PIPE)

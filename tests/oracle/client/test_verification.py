@@ -70,7 +70,7 @@ async def test_missing_or_swapped_records_accuse_nobody_and_verify_nothing(world
     assert_one_line_error(await world.run("verify", "Copper"), 1, "does not show the report")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_text_is_asked_for_escaped_and_verified(world):
     world.site.pages["/price"] = {"last": "high\x1b[2J"}
     file, source = world.source(returns="text")

@@ -173,7 +173,7 @@ def test_draws_are_even_and_nothing_in_a_term_changes_them(tmp_path):
         assert world.read(views.read_panel).counts == tuple(2 * (at in positions) for at in range(31))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("reports", [299, 300])
 def test_a_member_in_none_of_300_paid_reports_must_enlist_again(tmp_path, reports):
     with World(tmp_path, 7, replace(PARAMETERS, every_min_seconds=1, paid_gap_seconds=1)) as world:

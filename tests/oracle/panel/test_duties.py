@@ -53,6 +53,7 @@ async def test_reporters_enlist_draw_and_get_paid_and_explain_each_wait(tmp_path
         assert poor.status["problems"] == []
 
 
+@pytest.mark.long
 @virtual
 async def test_a_month_without_reports_costs_no_seat(tmp_path):
     async with panel_network(tmp_path) as net:

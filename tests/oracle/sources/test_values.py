@@ -162,7 +162,7 @@ def test_a_fault_of_this_machine_is_not_an_error_of_the_source(tmp_path, monkeyp
         observed(with_function("f = len"), 1, sandbox=empty)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=80 * CASES)
 @given(
     st.lists(

@@ -251,7 +251,7 @@ async def test_leave_withdraws_the_rest_if_the_operator_uses_up_its_nonce(alice)
     assert (departure.problems, arrived.amount, staying) == ((), 9 * 10**6, [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_wasteful_token_gets_only_the_gas_that_the_user_names(alice):
     stranger = await alice.shop.user(2)
     gift = await deploy(stranger, quirky=True)

@@ -296,7 +296,7 @@ async def test_long_answer(rpc: Rpc, serve: Serve, chain: DevChain) -> None:
     assert {answer["code"] for answer in answers[2:]} == {-32003}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_client_that_does_not_read_a_long_answer(
     serve: Serve, chain: DevChain, http: httpx.AsyncClient
 ) -> None:

@@ -155,7 +155,7 @@ async def test_pipelined_answers_keep_their_order(server):
         )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_connection_closes_only_once_it_is_idle(serve):
     loop = asyncio.get_running_loop()
     async with serve(idle_connection_seconds=1) as server, connected(server) as send:

@@ -89,6 +89,7 @@ def check(case: Case, module: ModuleType, away: Call) -> None:
     assert there.frames == here.frames
 
 
+@pytest.mark.long
 @EACH
 def test_a_module_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -> None:
     with importable(tmp_path, case.others):

@@ -28,7 +28,7 @@ def test_a_function_captured_twice_is_the_same_bytes() -> None:
     assert captured_here() == captured_here()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["0", "1", "4242", "random"])
 def test_the_hash_seed_and_the_process_do_not_show(seed: str) -> None:
     environment = {**os.environ, "PYTHONHASHSEED": seed, "PYTHONPATH": f"{ROOT}{os.pathsep}{ROOT / 'src'}"}

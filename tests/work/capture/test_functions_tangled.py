@@ -24,8 +24,8 @@ def test_classes_arrive_in_an_order_that_works(guest: Guest, function: Any) -> N
     assert guest.call(function) == function()
 
 
+@pytest.mark.long
 @given(st.permutations(["First", "Second", "Third", "Last", "Square", "Suit", "Shape", "WithMeta"]))
-@pytest.mark.slow
 def test_classes_are_sent_whichever_is_met_first(order: list[str]) -> None:
     kinds = [getattr(tangled, name) for name in order]
     captured = capture(lambda: kinds)

@@ -365,7 +365,7 @@ print(local.ensure_installed().path)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("interrupt", [None, signal.SIGINT, signal.SIGKILL])
 def test_a_second_process_waits_and_builds_only_if_the_first_is_interrupted(
     small: RuntimePin, folder: Path, interrupt: int | None

@@ -61,6 +61,7 @@ def test_the_commands_move_a_runtime_with_its_licences(exported, tmp_path, capsy
     assert_one_line_error(noria_here(capsys, "runtime", "import", tmp_path / "absent"), 1, "cannot read")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "reason"),
     [

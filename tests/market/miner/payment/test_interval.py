@@ -69,6 +69,7 @@ def test_a_clock_that_was_set_back_delays_no_commit() -> None:
     assert CommitInterval(INTERVAL, 10**9).is_due(10**9 - 3600, flush=False)
 
 
+@pytest.mark.long
 async def test_a_running_job_commits_one_approved_batch_in_each_interval(requester: Requester) -> None:
     miner = requester.miner
     for intervals in (1, 2):

@@ -340,6 +340,7 @@ async def test_a_job_that_closes_just_before_the_fork_is_paid(hire) -> None:
     assert [outcome.ok for outcome in await hired.chain.outcomes()] == [False, True]
 
 
+@pytest.mark.long
 async def test_a_reorganisation_moves_a_settled_batch_behind_the_fork(hire) -> None:
     hired = await hire(FORK_SLOT)
     await hired.offer(approves=True)

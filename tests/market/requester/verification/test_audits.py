@@ -154,7 +154,7 @@ async def test_audits_are_drawn_after_the_receipt_and_look_like_other_units(monk
     assert (view.replicas, view.invalid, view.rerun, journal.evidence(1)) == (1, 0, 0, [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("basis", ["local", "majority"])
 @pytest.mark.parametrize(
     "when", [lambda n: True, lambda n: n % 25 == 0, lambda n: n > 100], ids=["always", "rarely", "later"]
