@@ -5,7 +5,7 @@ import re
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from textwrap import dedent
 
@@ -21,6 +21,9 @@ class Output:
     printed: str = ""
     error: str = ""
     traceback: str = ""
+    html: str = ""
+    displays: list[tuple[str, str]] = field(default_factory=list)
+    """The kind of each message that shows or updates HTML, and that HTML."""
 
 
 class CellFailed(Exception):
@@ -51,6 +54,9 @@ class Kernel:
             content = message["content"]
             if message["msg_type"] == "execute_result":
                 output.value = content["data"]["text/plain"]
+                output.html = content["data"].get("text/html", "")
+            elif message["msg_type"].endswith("display_data"):
+                output.displays.append((message["msg_type"], content["data"].get("text/html", "")))
             elif message["msg_type"] == "error":
                 output.error = content["ename"]
                 output.traceback = re.sub(r"\x1b\[[\d;]*m", "", "\n".join(content["traceback"]))

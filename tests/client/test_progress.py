@@ -124,11 +124,7 @@ def test_nothing_is_shown_without_a_terminal(monkeypatch: pytest.MonkeyPatch) ->
     assert not is_wanted(Console(file=io.StringIO()))
     monkeypatch.setenv("TERM", "dumb")
     assert not is_wanted(Console(file=io.StringIO(), force_terminal=True))
-    notebook = Console(file=io.StringIO(), force_jupyter=True)
-    monkeypatch.setattr("importlib.util.find_spec", lambda name: object() if name == "ipywidgets" else None)
-    assert is_wanted(notebook)
-    monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    assert not is_wanted(notebook), "without widgets a notebook would show a warning instead"
+    assert is_wanted(Console(file=io.StringIO(), force_jupyter=True))
 
 
 def test_large_numbers_are_short() -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import importlib.util
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
+from contextvars import copy_context
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -56,10 +57,8 @@ class ProgressState:
 
 
 def is_wanted(console: Console) -> bool:
-    """Return whether the console is a terminal with cursor control or a notebook with widgets."""
-    if console.is_jupyter:
-        return importlib.util.find_spec("ipywidgets") is not None
-    return console.is_terminal and not console.is_dumb_terminal
+    """Return whether the console is a notebook, or a terminal with cursor control."""
+    return console.is_jupyter or (console.is_terminal and not console.is_dumb_terminal)
 
 
 def console_for(progress: bool | None) -> Console | None:
@@ -68,7 +67,8 @@ def console_for(progress: bool | None) -> Console | None:
         return None
     from rich.console import Console
 
-    console = Console(stderr=True)
+    # Summaries quote miners, whose brackets must stay text.
+    console = Console(stderr=True, markup=False)
     return console if progress or (progress is None and is_wanted(console)) else None
 
 
@@ -94,7 +94,10 @@ class ProgressBar:
         """Start the bar unless it is already running."""
         with self._lock:
             if self._thread is None and not self._stopped.is_set():
-                self._thread = threading.Thread(target=self._show, name="noria-progress", daemon=True)
+                # In a notebook, the context says below which cell the bar belongs.
+                self._thread = threading.Thread(
+                    target=copy_context().run, args=(self._show,), name="noria-progress", daemon=True
+                )
                 self._thread.start()
 
     def stop(self) -> None:
@@ -121,10 +124,12 @@ class ProgressBar:
             return
         from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 
+        from noria.client.notebook.progress import NotebookBars
+
         bar = Progress(
             TextColumn("{task.description}"),
             BarColumn(),
-            TextColumn("{task.fields[state]}"),
+            TextColumn("{task.fields[state]}", markup=False),
             TimeElapsedColumn(),
             TimeRemainingColumn(),
             console=self._console,
@@ -132,7 +137,9 @@ class ProgressBar:
             redirect_stdout=sys.stdout.isatty(),
             redirect_stderr=sys.stderr.isatty(),
         )
-        with bar:
+        # In a notebook, Rich's own display needs widgets.
+        notebook = NotebookBars(bar) if self._console.is_jupyter else None
+        with nullcontext() if notebook else bar:
             calls = bar.add_task("calls", total=None, state="")
             runtime: TaskID | None = None
             is_over = False
@@ -150,6 +157,8 @@ class ProgressBar:
                     state=f"{done}/{total}, {snapshot.note or _short(snapshot.fuel - begin.fuel) + ' fuel'}",
                 )
                 is_over = self._is_over(snapshot) or is_over
+                if notebook:
+                    notebook.show(is_last=is_over)
 
     def _show_loading(self, bar: Progress, task: TaskID | None, loading: Loading | None) -> TaskID | None:
         if loading is None:
