@@ -26,17 +26,26 @@ MAGIC: Final = b"\0asm"
 
 
 def program_unit(
-    path: Path, input_file: str | None, folder: UnitFolder, limits: UnitLimits
+    path: Path,
+    input_file: str | None,
+    folder: UnitFolder,
+    limits: UnitLimits,
+    streams: RandomStreams | None = None,
 ) -> CallFuture[Outcome]:
-    """Read a program and its input, and return their unit for `WorkerPool.put`."""
+    """Read a program and its input, and return their unit for `WorkerPool.put`.
+
+    Units that share `streams` get different random numbers, even for equal inputs.
+    """
     module = read_module(path)
     given = read_input(input_file, INPUT_BYTES_MAX)
     source = _source(module, path.resolve())
     if source.id == pinned(SCIENCE).program_id:
         warn_if_unpatched(given)
     fuel = limits.fuel
-    if limits.seed is not None and b"random_get" in module:
-        fuel -= RandomStreams(limits.seed).fuel_offset(source.id + blob_id(given), fuel)
+    if streams is None and limits.seed is not None:
+        streams = RandomStreams(limits.seed)
+    if streams is not None and b"random_get" in module:
+        fuel -= streams.fuel_offset(source.id + blob_id(given), fuel)
     return CallFuture(source, given, fuel, lambda outcome: outcome, 0, folder.unit())
 
 

@@ -56,18 +56,23 @@ class BatchJob:
             raise BadArgument(error.for_flag() if isinstance(error, InvalidOption) else str(error)) from None
         if folder.source is not None:
             executor.use_folder(folder.source)
-        # A dispute takes minutes or hours, so it follows the output.
-        executor.job.disputes_at_shutdown = False
-        self.handle = executor.job
         try:
-            if self.on_connected is not None:
-                self.on_connected(executor.job)
+            # A local executor has no job.
+            if hasattr(executor, "job"):
+                self._begin(executor.job)
             yield executor
         except BaseException:
             executor.shutdown(stop_running=True)
             raise
         else:
             executor.shutdown()
+
+    def _begin(self, handle: JobHandle) -> None:
+        # A dispute takes minutes or hours, so it follows the output.
+        handle.disputes_at_shutdown = False
+        self.handle = handle
+        if self.on_connected is not None:
+            self.on_connected(handle)
 
 
 def stage_of(job: JobHandle) -> str:

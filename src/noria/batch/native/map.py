@@ -91,7 +91,8 @@ class CommandMap:
                         self._count(*ended)
                         self.deliver_ready()
                 finished = self._total - len(self._open)
-                progress.update(finished, f"{finished:,} of {self._total:,}", stage_of(executor.job))
+                stage = stage_of(executor.job) if hasattr(executor, "job") else "this machine"
+                progress.update(finished, f"{finished:,} of {self._total:,}", stage)
 
     def deliver_ready(self, *, skips_open: bool = False) -> None:
         """Deliver the endings up to the first line that has not ended, also those of earlier runs."""

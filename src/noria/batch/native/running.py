@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
 from noria.batch.folder import UnitFolder, file_errors
 from noria.batch.job.batch_job import BatchJob
@@ -46,6 +46,8 @@ class Command:
         Files and folders that every call can open.
     output_dir
         Folder for the files that calls write. Only a run with such a folder resumes.
+    is_local
+        Whether the calls run in this machine's jail, so that the job never begins.
     """
 
     template: Sequence[str]
@@ -55,6 +57,7 @@ class Command:
     cores_per_call: int | None = None
     memory: str | None = None
     time_limit: str | None = None
+    is_local: bool = False
 
 
 def run_lines(
@@ -109,12 +112,18 @@ def run_lines(
 
 
 def _connect(job: BatchJob, command: Command) -> NativeExecutor:
+    of_calls: dict[str, Any] = {
+        "cores_per_call": command.cores_per_call,
+        "memory": command.memory,
+        "time_limit": command.time_limit,
+        "output": command.output_dir,
+        "progress": False,
+    }
+    if command.is_local:
+        return NativeExecutor.local(**of_calls)
     options = job.options
     return NativeExecutor(
         job.budget,
-        cores_per_call=command.cores_per_call,
-        memory=command.memory,
-        time_limit=command.time_limit,
         node=options.get("node"),
         replicas=options.get("replicas"),
         max_price=options.get("max_price"),
@@ -122,7 +131,6 @@ def _connect(job: BatchJob, command: Command) -> NativeExecutor:
         deadline=options.get("deadline"),
         patience=options.get("patience"),
         wallet=options.get("wallet"),
-        progress=False,
         title=options.get("title") or " ".join(command.template)[:100],
-        output=command.output_dir,
+        **of_calls,
     )

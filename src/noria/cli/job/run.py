@@ -12,9 +12,8 @@ from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_
 from noria.cli.run.file_options import FormatOptions
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import DeveloperOption, amount_option
-from noria.cli.shared.quantities import parse_fuel
 from noria.market.requester.errors import BudgetSpent
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import OperationError
 
 BUDGET: Final = "2 NOR"
 app = typer.Typer()
@@ -24,6 +23,7 @@ app = typer.Typer()
     app,
     examples=[
         "noria job run script.py --map inputs.jsonl",
+        "noria job run script.py --map inputs.jsonl --local",
         "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl "
         "--budget '5 NOR'",
         "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
@@ -64,6 +64,9 @@ def run(
         ),
     ] = False,
     developer: DeveloperOption = None,
+    local: Annotated[
+        bool, typer.Option("--local", help="Run on this machine, free of charge and without a network.")
+    ] = False,
     native: CallOptions,
 ) -> None:
     """Run a Python script or a WebAssembly program on miners.
@@ -89,25 +92,28 @@ def run(
     **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 the only unit of a
     program or command failed (see `noria run --help`); 130 interrupted.
     """
+    from noria.cli.job.local import check_local, run_here
     from noria.cli.job.running import run_job
 
     native.check()
     if native.native:
         refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
+    if local:
+        check_local(files, terms, budget=budget, developer=developer)
     if budget is None:
         budget = NATIVE_BUDGET if native.native else BUDGET
-    if terms.confidence is not None and terms.replicas is not None:
-        raise BadArgument("--confidence sets the number of replicas: remove --replicas")
-    limit = None if terms.fuel is None else parse_fuel(terms.fuel)
     wei = amount_option(budget, "--budget")
-    options = terms.options(fuel_limit=limit, seed=seed, private=private)
+    options = terms.options(seed=seed, private=private)
     input_format = formats.parse(files.map_file)
     if native.native:
         from noria.cli.native.running import run_command
 
-        run_command(files, native, wei, options, formats.encoding, as_json=json_output)
+        run_command(files, native, wei, options, formats.encoding, is_local=local, as_json=json_output)
         return
     for_programs = files.check(has_rule=terms.confidential is not None, has_developer=developer is not None)
+    if local:
+        run_here(files, options, input_format, for_programs=for_programs, as_json=json_output)
+        return
     try:
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
     except BudgetSpent:

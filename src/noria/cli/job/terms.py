@@ -10,7 +10,8 @@ import typer
 
 from noria.batch.job.confidential import rule_option
 from noria.cli.shared.node_access import MaxPriceOption, NodeOption, amount_option
-from noria.cli.shared.quantities import parse_audit
+from noria.cli.shared.quantities import parse_audit, parse_fuel
+from noria.primitives.errors import BadArgument
 
 if TYPE_CHECKING:
     from noria.client.job.settings import JobOptions
@@ -82,8 +83,10 @@ class Terms:
     ] = None
     node: NodeOption = None
 
-    def options(self, *, fuel_limit: int | None, seed: int | None, private: bool) -> JobOptions:
+    def options(self, *, seed: int | None, private: bool) -> JobOptions:
         """Return the executor's options, or raise `BadArgument`."""
+        if self.confidence is not None and self.replicas is not None:
+            raise BadArgument("--confidence sets the number of replicas: remove --replicas")
         return {
             "node": self.node,
             "replicas": self.replicas,
@@ -93,7 +96,7 @@ class Terms:
             "max_price": None if self.max_price is None else amount_option(self.max_price, "--max-price"),
             "miners": self.miners,
             "deadline": self.deadline,
-            "fuel_limit": fuel_limit,
+            "fuel_limit": None if self.fuel is None else parse_fuel(self.fuel),
             "seed": seed,
             "public": False if private else None,
             "confidential": rule_option(self.confidential, "--confidential"),

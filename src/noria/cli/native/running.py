@@ -35,6 +35,7 @@ def run_command(
     options: JobOptions,
     encoding: str | None,
     *,
+    is_local: bool = False,
     as_json: bool,
 ) -> None:
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
@@ -49,6 +50,7 @@ def run_command(
         cores_per_call=native.cores_per_call,
         memory=native.memory,
         time_limit=native.time_limit,
+        is_local=is_local,
     )
     job = terminal_job(budget, options)
     if has_input := _has_unread_input():
@@ -60,7 +62,7 @@ def run_command(
         if job.handle is not None:
             note(str(calls))
             print_costs(job.handle.view(), as_json=as_json)
-        elif not calls.due:
+        elif is_local or not calls.due:
             note(f"{calls}; nothing was spent, and the results are not verified")
 
     run_lines(job, command, _print_report if as_json else _print_ending, summarise)

@@ -10,12 +10,19 @@ from noria.batch.program import program_unit, unit_report
 from noria.batch.tasks import ProgramTask
 from noria.batch.units import UnitLimits, require_ok, run_unit
 from noria.cli.run.display import TERMINAL, print_record, show_log, summary, writer
+from noria.client.random_streams import RandomStreams
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
 
 
 def run_program(
-    path: Path, task: ProgramTask, folder: UnitFolder, limits: UnitLimits, *, as_json: bool
+    path: Path,
+    task: ProgramTask,
+    folder: UnitFolder,
+    limits: UnitLimits,
+    *,
+    as_json: bool,
+    streams: RandomStreams | None = None,
 ) -> None:
     """Run a program once and write its output.
 
@@ -26,7 +33,7 @@ def run_program(
     InvalidProgram, MachineFailure, CacheFailure
         If the program could not run.
     """
-    future = program_unit(path, task.input, folder, limits)
+    future = program_unit(path, task.input, folder, limits, streams)
     output = task.output
     with writer(output) as write:
         run_unit(path.name, lambda pool: pool.put(future), limits.seconds, TERMINAL)
