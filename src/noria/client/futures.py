@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
 from noria.client.files.unit_files import UnitFiles, in_users_terms
+from noria.client.notebook.futures import ShownFuture
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
 from noria.work.preludes.file_setup import with_file_setup
@@ -22,7 +23,7 @@ LOCAL_JOB: Final = 0
 """A job number that no chain uses."""
 
 
-class CallFuture(UnitFuture[T]):
+class CallFuture(UnitFuture[T], ShownFuture[T]):
     """A `concurrent.futures.Future` with a receipt, returned by `LocalExecutor.submit`.
 
     The standard methods behave as usual, and `stop` also cancels a running call. The properties are available

@@ -326,6 +326,11 @@ class LocalExecutor(Executor):
         """
         self._calls.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
 
+    def _repr_html_(self) -> str:
+        from noria.client.notebook.views import executor_html
+
+        return executor_html("LocalExecutor", self._calls)
+
     def __exit__(
         self,
         exc_type: type[BaseException] | None,

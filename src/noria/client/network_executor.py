@@ -45,6 +45,7 @@ from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
     from noria.client.estimates.network import NetworkEstimate
+    from noria.client.local_executor import LocalExecutor
     from noria.market.requester.status import JobView
 
 P = ParamSpec("P")
@@ -231,6 +232,13 @@ class Executor(futures.Executor):
         self._dispatcher: Dispatcher[AnyNetworkFuture] = Dispatcher(self._backend)
         self.job = self._job.handle
 
+    @staticmethod
+    def local(max_workers: int | None = None, **options: Any) -> LocalExecutor:
+        """Return a `LocalExecutor` with these arguments: the same sandbox on this machine, free of charge."""
+        from noria.client.local_executor import LocalExecutor
+
+        return LocalExecutor(max_workers, **options)
+
     # ------------------------------------------------------------ concurrent.futures
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> NetworkFuture[T]:
@@ -359,6 +367,11 @@ class Executor(futures.Executor):
         """
         self._job.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
         self._backend.inputs.clear()
+
+    def _repr_html_(self) -> str:
+        from noria.client.notebook.views import executor_html
+
+        return executor_html("Executor", self._job.calls, self.stats())
 
     def __exit__(
         self,

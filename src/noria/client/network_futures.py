@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from concurrent.futures import CancelledError, Future, InvalidStateError
+from concurrent.futures import CancelledError, InvalidStateError
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
 from noria.client.files.unit_files import UnitFiles, in_users_terms
+from noria.client.notebook.futures import ShownFuture
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class NetworkFuture(Future[T]):
+class NetworkFuture(ShownFuture[T]):
     """A `concurrent.futures.Future` with receipts, returned by `Executor.submit`.
 
     The standard methods behave as usual, and `stop` also cancels a running call. The properties are available

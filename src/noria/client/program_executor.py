@@ -264,6 +264,11 @@ class ProgramExecutor:
         """Return the executor."""
         return self
 
+    def _repr_html_(self) -> str:
+        from noria.client.notebook.views import executor_html
+
+        return executor_html("ProgramExecutor", self._job.calls, self.stats())
+
     def __exit__(
         self,
         kind: type[BaseException] | None,
@@ -294,6 +299,7 @@ class ProgramExecutor:
             origin=origin,
             offset=partial(self._offset, data) if self._draws else None,
         )
+        self._job.calls.name(future, label)
         return self._job.start(future, (make_part(given.tobytes()),), options)
 
     def _offset(self, data: bytes, fuel_limit: int) -> int:

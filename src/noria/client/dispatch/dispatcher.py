@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any, Generic, TypeVar
 
 from noria.client.dispatch.backend import Backend, Items, MapPlan, MapUnit
+from noria.client.dispatch.labels import call_label, chunk_label, function_name
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
@@ -44,9 +45,10 @@ class Dispatcher(Generic[F]):
         def start(function: object, values: Arguments) -> Any:
             return self.calls.start(plan.start, function, values)
 
-        return self.calls.graph.submit(
+        future = self.calls.graph.submit(
             self._backend.future_type, plan.prepare, plan.function, arguments, start
         )
+        return self.calls.name(future, call_label(function_name(fn), *arguments))
 
     def map(
         self,
@@ -73,7 +75,8 @@ class Dispatcher(Generic[F]):
         files = MapFiles(self.calls.files, fn, kind_of(fn), items)
         self.calls.counter.expect(len(known))
 
-        units = _MapUnits(self.calls, plan, files, self.calls.next_submission(), chunksize, is_lazy)
+        submission = self.calls.next_submission()
+        units = _MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy)
         groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
         results = self.calls.map(units.start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy)
         return results if chunksize == 1 else each_result(results)
@@ -84,6 +87,7 @@ class _MapUnits:
     """Turns the groups of one map into units."""
 
     calls: Submissions
+    function: str
     plan: MapPlan
     files: MapFiles
     submission: int
@@ -121,4 +125,4 @@ class _MapUnits:
             MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk)
         )
         self.calls.start_bar()
-        return future
+        return self.calls.name(future, chunk_label(self.function, items, first))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -10,6 +11,13 @@ ITEMS_MAX: Final = 5
 DEPTH_MAX: Final = 2
 TEXT_MAX: Final = 40
 _BRACKETS: Final[dict[type, str]] = {list: "[]", tuple: "()", set: "{}", dict: "{}"}
+
+
+def function_name(fn: object) -> str:
+    """Return the name of a function, also inside a `functools.partial`, or of a callable's class."""
+    while isinstance(fn, partial):
+        fn = fn.func
+    return str(getattr(fn, "__qualname__", type(fn).__qualname__))
 
 
 def call_label(name: str, positional: Sequence[object], named: Mapping[str, object] | None = None) -> str:

@@ -14,6 +14,7 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.maps.call_counter import CallCounter
 from noria.client.maps.mapping import MapFuture, MapRun
+from noria.client.notebook.futures import ShownFuture
 from noria.client.progress import ProgressBar
 from noria.primitives.concurrency.interpreter_exit import interruptible
 
@@ -49,8 +50,9 @@ class Submissions:
         self.graph = TaskGraph(self.counter)
         self.bar: ProgressBar | None = None
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
+        self._futures: weakref.WeakValueDictionary[int, Future[Any]] = weakref.WeakValueDictionary()
         self._numbers = itertools.count()
-        self._is_shut = False
+        self.is_shut = False
         _ALL.add(self)
 
     def show(self, bar: ProgressBar) -> None:
@@ -67,7 +69,7 @@ class Submissions:
 
     def check_open(self) -> None:
         """Raise `RuntimeError` after `shutdown`."""
-        if self._is_shut:
+        if self.is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
 
     def next_submission(self) -> int:
@@ -85,6 +87,17 @@ class Submissions:
         self.counter.end_with(self.graph.adopt(future), 1)
         self.start_bar()
         return future
+
+    def name(self, future: F, label: str) -> F:
+        """Give a future its label, and list it for as long as it exists."""
+        if isinstance(future, ShownFuture):
+            future.label = label
+        self._futures[id(future)] = future
+        return future
+
+    def futures(self) -> list[Future[Any]]:
+        """Return the named futures that still exist, the oldest first."""
+        return [future for reference in self._futures.valuerefs() if (future := reference()) is not None]
 
     def start_bar(self) -> None:
         """Show the progress bar, if there is one."""
@@ -119,7 +132,7 @@ class Submissions:
 
     def shutdown(self, *, wait: bool, cancel_futures: bool, stop_running: bool) -> None:
         """Refuse new calls, and close the pool or job when the others have ended."""
-        self._is_shut = True
+        self.is_shut = True
         cancel_futures = cancel_futures or stop_running
         close = partial(self._close, cancel_queued=cancel_futures, stop_running=stop_running)
         may_wait = wait and self.may_wait

@@ -7,11 +7,12 @@ from concurrent.futures import Future, InvalidStateError
 from typing import Any, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
+from noria.client.notebook.futures import ShownFuture
 
 T = TypeVar("T")
 
 
-class DependantFuture(Future[T]):
+class DependantFuture(ShownFuture[T]):
     """Waits for the values of other futures, and then follows the future of its own unit.
 
     It has the properties of `kind`, the class of the executor's other futures.

@@ -8,6 +8,8 @@ from datetime import timedelta
 from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
+from noria.client.notebook.views import text_html
+
 if TYPE_CHECKING:
     from rich.progress import Progress, Task
 
@@ -43,9 +45,7 @@ class NotebookBars:
 def _html(task: Task) -> str:
     values = f' value="{task.completed:.0f}" max="{task.total:.0f}"' if task.total else ""
     bar = f'<progress{values} style="vertical-align:middle"></progress>'
-    # Notebooks read text between dollar signs as a formula, except in code.
-    state = f'<code style="background:none">{escape(_state(task))}</code>'
-    return f"<div>{escape(task.description)} {bar} {state}</div>"
+    return f"<div>{escape(task.description)} {bar} {text_html(_state(task))}</div>"
 
 
 def _state(task: Task) -> str:

@@ -270,6 +270,12 @@ class NativeExecutor(futures.Executor):
         self._lifetime.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
         self._backend.clear()
 
+    def _repr_html_(self) -> str:
+        from noria.client.notebook.views import executor_html
+
+        job = None if isinstance(self._job, LocalJob) else self.stats()
+        return executor_html("NativeExecutor", self._backend.calls, job)
+
     def __exit__(
         self,
         exc_type: type[BaseException] | None,
