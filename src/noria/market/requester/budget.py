@@ -65,6 +65,8 @@ class AssignmentBudget:
         Highest fuel limit that the court accepts.
     unit_fuel
         Fuel limit of the latest unit, up to `court_fuel`; at least its estimate.
+    earlier
+        The part of `received` that earlier programs have spent, in a job that has lingered.
     """
 
     price: int
@@ -79,6 +81,7 @@ class AssignmentBudget:
     cover: int | None = None
     unit_fuel: int = 0
     court_fuel: int = 0
+    earlier: int = 0
 
     def receive(self, fuel: int) -> Wei:
         """Count a received receipt and return its price."""
@@ -179,7 +182,7 @@ class JobBudget:
     Attributes
     ----------
     total
-        The whole budget, including top-ups.
+        The whole budget, including top-ups and what earlier programs have spent.
     assignments
         Budgets by assignment index.
     """
@@ -195,8 +198,18 @@ class JobBudget:
 
     @property
     def spent(self) -> int:
-        """Price of all received receipts."""
-        return sum(budget.received for budget in self.assignments.values())
+        """Price of the receipts that this program has received."""
+        return sum(budget.received - budget.earlier for budget in self.assignments.values())
+
+    @property
+    def earlier(self) -> int:
+        """Price of the receipts of earlier programs."""
+        return sum(budget.earlier for budget in self.assignments.values())
+
+    @property
+    def own(self) -> int:
+        """The budget of this program."""
+        return self.total - self.earlier
 
     @property
     def available(self) -> int:
@@ -260,7 +273,7 @@ class JobBudget:
         cost
             Estimated price of the next unit in wei.
         """
-        spent, budget, price = (exact_amount(amount) for amount in (self.spent, self.total, cost))
+        spent, budget, price = (exact_amount(amount) for amount in (self.spent, self.own, cost))
         return (
             f"the budget is used up: {spent} of {budget} spent on {done:,} units, and the next one "
             f'costs about {price}; call executor.top_up("1 NOR"), then resubmit the failed calls'
@@ -269,12 +282,12 @@ class JobBudget:
     def warning(self) -> str:
         """Return the message for a budget that is mostly spent."""
         spent = exact_amount(self.spent)
-        budget = exact_amount(self.total)
+        budget = exact_amount(self.own)
         return f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
 
     def should_warn(self) -> bool:
         """Return True once, when most of the budget is spent."""
-        if self._warned or self.spent * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
+        if self._warned or self.spent * WARN_DENOMINATOR < self.own * WARN_NUMERATOR:
             return False
         self._warned = True
         return True

@@ -43,6 +43,8 @@ BAN_SECONDS: Final = 7 * 24 * 3600
 LIVE_STATES: Final = ("opening", "assigning", "running", "closing")
 DELETED: Final = "deleted"
 """The state of a job whose local network was deleted."""
+DETACHED: Final = "detached"
+"""The state of a job that must outlive its process. No guard or job recovery closes it, in any release."""
 BRANCH_STRIDE: Final = 1 << 16
 """After a reorganisation, several assignments of a job can have one index. The column ``k`` of a receipt
 therefore holds a *series*: the index, plus this number for each earlier assignment with that index."""
@@ -308,6 +310,22 @@ class JobJournal:
         """Give up a job, so that job recovery can close it while this process still runs."""
         self._do("update jobs set process_start = 0 where id = ?", (job,))
 
+    def take_over(self, job: int) -> None:
+        """Make this process the one that runs a job."""
+        pid = os.getpid()
+        self._do(
+            "update jobs set pid = ?, process_start = ?, machine = ?, updated = ? where id = ?",
+            (pid, _start_of(pid), _machine(), time.time(), job),
+        )
+
+    def detach(self, job: int) -> None:
+        """Give a job the state `DETACHED`. This write survives a power cut."""
+        self._do("pragma synchronous = FULL")
+        try:
+            self.set_state(job, DETACHED)
+        finally:
+            self._do("pragma synchronous = NORMAL")
+
     def set_state(self, job: int, state: str, number: int | None = None) -> None:
         """Store only a job's state and, if known, its number."""
         self._do(
@@ -333,6 +351,12 @@ class JobJournal:
         """Return the latest job with this number, or None."""
         rows = self._rows(f"{_SELECT} where number = ? order by id desc", (number,)) if number < 2**63 else []
         return next((job for job in map(_job, rows) if chain is None or job.chain == chain), None)
+
+    def with_key(self, session_key: bytes) -> list[StoredJob]:
+        """Return the rows of one job, the oldest first. A job that has lingered has one for each program."""
+        return [
+            _job(row) for row in self._rows(f"{_SELECT} where session_key = ? order by id", (session_key,))
+        ]
 
     def unnumbered(self, chain: Hash32) -> list[StoredJob]:
         """Return the jobs whose opening was sent, but whose number is not recorded."""
@@ -387,6 +411,10 @@ class JobJournal:
             (job,),
         )
         return [StoredReceipt(series % BRANCH_STRIDE, *rest) for series, *rest in rows]
+
+    def series(self, job: int) -> dict[int, bytes]:
+        """Return one encoded receipt of each series of a job."""
+        return dict(self._rows("select k, receipt from receipts where job = ? group by k", (job,)))
 
     def add_evidence(self, job: int, evidence: stored.Evidence) -> None:
         """Store evidence, and keep only the most useful of its assignment."""

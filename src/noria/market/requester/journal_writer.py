@@ -14,7 +14,14 @@ import msgspec
 from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_summary import TEXT_MAX, JobSummary
-from noria.market.requester.journal import BRANCH_STRIDE, LOG_BYTES_MAX, JobJournal, JournalError, StoredBan
+from noria.market.requester.journal import (
+    BRANCH_STRIDE,
+    DETACHED,
+    LOG_BYTES_MAX,
+    JobJournal,
+    JournalError,
+    StoredBan,
+)
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import NotedResult, UnitListing, exception_of, noted
 from noria.market.requester.verification.evidence import Evidence
@@ -22,7 +29,7 @@ from noria.market.requester.verification.verified_result import SignedReceipt, V
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 from noria.work.files.output import stdout_of
-from noria.work.units.receipts import Receipt
+from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
 
 WRITE_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 30.0
@@ -78,6 +85,7 @@ class JournalWriter:
         self._began_at = clock()
         self._evidence: list[Evidence] = []
         self._next_write = 0.0
+        self._is_detached = False
 
     def begin(self) -> None:
         """Store the job and its session key before the job is opened."""
@@ -91,6 +99,35 @@ class JournalWriter:
                 node=config.node,
                 budget=config.plan.budget,
             )
+
+    def take_over(self) -> None:
+        """Continue the latest row with the job's session key, or begin one if the journal has none."""
+        journal = self._journal
+        if journal is None or not (rows := journal.with_key(self._config.session_key.secret)):
+            self.begin()
+            return
+        self.row = rows[-1].id
+        self._is_detached = rows[-1].state == DETACHED
+        journal.take_over(self.row)
+        for series, encoded in journal.series(self.row).items():
+            with suppress(ReceiptError):
+                receipt = decode_receipt(encoded)
+                self._series[receipt.job, receipt.k, receipt.miner] = series
+        with closing(UnitListing(journal, self.row)) as listing:
+            self._summary = listing.summary() or self._summary
+            self._kept = listing.last_number()
+        self._began_at -= len(self._summary.done) * self._summary.step_seconds
+
+    def detach(self) -> None:
+        """Keep the row `DETACHED` until the job closes, or raise `JournalError`."""
+        if self._journal is not None and self.row is not None:
+            self._journal.detach(self.row)
+        self._is_detached = True
+
+    def _row_state(self, state: str) -> str:
+        if self._is_detached and state not in ("closing", "closed", "failed"):
+            return DETACHED
+        return "running" if state == "parked" else state
 
     def opening(self, *, nonce: int, block: int) -> None:
         """Record that the opening transaction will follow `block`, with `nonce` or a later one."""
@@ -155,7 +192,7 @@ class JournalWriter:
                 self._journal.add_receipts(self.row, self._receipts, self._series_of)
                 self._receipts.clear()
             wants_close = self._journal.update(
-                self.row, number=view.job, state=view.state, view=msgspec.json.encode(view)
+                self.row, number=view.job, state=self._row_state(view.state), view=msgspec.json.encode(view)
             )
         except JournalError as error:
             LOGGER.warning("job %s continues, but its receipts are not written yet: %s", view.job, error)

@@ -170,6 +170,12 @@ class UnitListing:
         except msgspec.DecodeError as error:
             raise JournalError(f"a summary in the journal {self._path} is damaged: {error}") from None
 
+    def last_number(self) -> int:
+        """Return the number of the job's latest result, or 0."""
+        return (
+            self._rows("select max(rank % ?) from results where job = ?", GROUP_RANKS, self._job)[0][0] or 0
+        )
+
     def find(self, key: UnitKey) -> ListedUnit | None:
         """Return one receipt, if it exists."""
         return next(iter(self._units(_ONE, key.k, key.position)), None)

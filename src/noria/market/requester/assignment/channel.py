@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Container
 from enum import StrEnum
-from typing import Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from noria.market.messages import UNIT_NUMBERS_MAX, Allow, Collect, Collected, Result, Welcome
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
@@ -17,6 +17,9 @@ from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.addresses import checksum_address
 from noria.work.units.receipts import Receipt
+
+if TYPE_CHECKING:
+    from noria.market.requester.lifecycle.parking import EarlierWork
 
 IDLE_WAIT_MILLISECONDS: Final = 15_000
 APPROVAL_WAIT_MILLISECONDS: Final = 100
@@ -92,6 +95,8 @@ class MinerChannel:
         The numbers of the units whose results or failures the miner may forget.
     sent_total
         The total of the last voucher in this session.
+    earlier
+        The miner's work for earlier programs, which snapshots leave out; None unless the job has lingered.
     has_orders, has_news, ended
         Tell the session to send an order, to poll at once, and to stop.
     """
@@ -119,6 +124,7 @@ class MinerChannel:
         self.receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
         self.to_acknowledge: set[int] = set()
         self.sent_total = 0
+        self.earlier: EarlierWork | None = None
         self.has_orders = asyncio.Event()
         self.has_news = asyncio.Event()
         self.ended = asyncio.Event()
@@ -143,16 +149,17 @@ class MinerChannel:
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""
+        earlier = self.budget.earlier
         return AssignmentView(
             index=self.claimant.index,
             miner=checksum_address(self.claimant.miner),
             price=str(self.budget.price),
-            cap=str(self.budget.cap),
+            cap=str(max(0, self.budget.cap - earlier)),
             state=self.state.value,
-            allowed=str(self.budget.allowed),
-            earned=str(self.budget.received),
-            committed=str(self._committed),
-            paid=str(self._paid),
+            allowed=str(self.budget.allowed - earlier),
+            earned=str(self.budget.received - earlier),
+            committed=str(max(0, self._committed - earlier)),
+            paid=str(max(0, self._paid - earlier)),
             reason=self.reason,
             workers=self.workers,
             done=self.budget.units,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -14,7 +15,7 @@ from noria.market.requester.verification.verified_result import InclusionProof
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 from noria.work.units.batches import Batch
-from noria.work.units.receipts import Receipt
+from noria.work.units.receipts import Receipt, decode_receipt
 
 APPROVALS_MAX: Final = 64
 INDEX_AHEAD_MAX: Final = 4_096
@@ -47,8 +48,6 @@ class ReceiptLedger:
         self._domain = domain
         self._key = session_key
         self._held: dict[int, _Held] = {}
-        self._first = 0
-        """Every receipt below this is in an approved batch."""
         self._next = 0
         """Lowest index not yet received."""
         self._batches: list[Batch] = []
@@ -56,6 +55,35 @@ class ReceiptLedger:
         self._unacknowledged: dict[Hash32, None] = {}
         self._deferred: tuple[int, BatchOffer] | None = None
         """The latest offer that came too early, and the index of the first receipt that it waits for."""
+        self._earlier: dict[int, bytes] = {}
+        self.committed_count = 0
+        """Receipts below this index were on chain when the job was adopted, and need no approval."""
+
+    def begin_after(self, count: int, last_receipts: Sequence[bytes]) -> None:
+        """Continue after `count` approved receipts. The last ones may appear in a further batch."""
+        self._next = count
+        self._earlier = dict(enumerate(last_receipts, count - len(last_receipts)))
+
+    @property
+    def count(self) -> int:
+        """The number of receipts before the first missing one."""
+        return self._next
+
+    def last_receipts(self, most: int) -> tuple[bytes, ...]:
+        """Return the argument for `begin_after`."""
+        found: list[bytes] = []
+        for index in reversed(range(max(0, self._next - most), self._next)):
+            if index in self._earlier:
+                found.append(self._earlier[index])
+            elif (receipt := self._verified_receipt(index)) is not None:
+                found.append(receipt.encode())
+            else:
+                break
+        return tuple(reversed(found))
+
+    def has(self, index: int) -> bool:
+        """Return whether a receipt with this index has arrived."""
+        return index < self._next or index in self._held or self._batch_of(index) is not None
 
     def receive(self, receipt: Receipt) -> None:
         """Record a receipt.
@@ -66,12 +94,12 @@ class ReceiptLedger:
             If its index is already used or too far ahead.
         """
         index = receipt.index
-        if index < self._first or index in self._held:
+        if self.has(index):
             raise InvalidClaim(f"it used index {index} for two receipts")
         if index > self._next + INDEX_AHEAD_MAX:
             raise InvalidClaim(f"its receipt has index {index}, but the next index is {self._next}")
         self._held[index] = _Held(receipt)
-        while self._next in self._held:
+        while self.has(self._next):
             self._next += 1
 
     def verified(self, index: int) -> bool:
@@ -133,6 +161,8 @@ class ReceiptLedger:
         held = self._held.get(index)
         if held is not None:
             return held.receipt if held.is_verified else None
+        if index in self._earlier:
+            return decode_receipt(self._earlier[index])
         batch = self._batch_of(index)
         return None if batch is None else batch.receipts[index - batch.commitment.first_index]
 
@@ -160,13 +190,11 @@ class ReceiptLedger:
         self._batches.insert(position, batch)
         for index in range(first, first + count):
             self._held.pop(index, None)
-        if first <= self._first:
-            self._first = max(self._first, first + count)
 
     @property
     def is_complete(self) -> bool:
         """Whether the miner has an approval for every receipt."""
-        return not self._held and not self._unacknowledged
+        return all(index < self.committed_count for index in self._held) and not self._unacknowledged
 
     def approvals(self) -> list[Approval]:
         """Return the approvals that the miner has not acknowledged."""

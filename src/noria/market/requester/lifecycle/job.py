@@ -23,6 +23,7 @@ from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.draw import Draw
 from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.roster import Roster
 from noria.market.requester.lifecycle.workload import A, Workload
 from noria.market.requester.status import JobView
@@ -127,6 +128,8 @@ class JobLifecycle(Generic[A]):
         self._hurry = False
         self._has_failed = False
         self._running = asyncio.Lock()
+        self._keep: Callable[[], bool] | None = None
+        self._is_over_on_chain = False
 
     @property
     def number(self) -> int:
@@ -139,7 +142,7 @@ class JobLifecycle(Generic[A]):
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
-            budget=str(self.budget.total),
+            budget=str(self.budget.own),
             max_price=str(config.plan.max_price),
             miners=config.plan.miners,
             replicas=config.replicas,
@@ -227,6 +230,11 @@ class JobLifecycle(Generic[A]):
             raise
 
     async def _open(self) -> None:
+        if self._opened is not None:
+            self.state = "running"
+            with suppress(ChainAccessError):  # `_follow_chain` tries again.
+                await self._on_head(self._opened.block)
+            return
         self.state = "opening"
         self.writer.begin()
         await self._read_balance()
@@ -245,6 +253,44 @@ class JobLifecycle(Generic[A]):
         if not self.ended.is_set():
             with suppress(ChainAccessError):  # `_follow_chain` tries again.
                 await self._on_head(self._opened.block)
+
+    # ------------------------------------------------------------ parking
+
+    def park(self, keep: Callable[[], bool] = lambda: True) -> None:
+        """Leave the job open when it ends, for whatever reason, if `keep` then returns True.
+
+        No message reaches a miner after such an answer, so `keep` can store the final state. A job that is
+        cancelled, or over on chain, closes without the question.
+        """
+        self._keep = keep
+
+    @property
+    def will_park(self) -> bool:
+        """Whether an ending would ask `keep`."""
+        return self._keep is not None and not (self.writer.is_asked_to_close or self._is_over_on_chain)
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether `run` has left the job open."""
+        return self.state == "parked"
+
+    def parked(self) -> ParkedJob:
+        """Return the open job's argument for `adopt`. The caller adds the channels."""
+        assert self._opened is not None
+        return ParkedJob(self.config.session_key.secret, self.number, self._opened.block, self.config.plan)
+
+    def adopt(self, parked: ParkedJob) -> None:
+        """Let `run` continue a job that no other process runs. `parked.configure` gives the configuration.
+
+        Raises
+        ------
+        JournalError
+            If the job's row cannot be taken over.
+        """
+        assert parked.session_key == self.config.session_key.secret
+        self.writer.take_over()
+        self._opened = OpenedJob(parked.number, parked.block)
+        self.roster.adopt(parked.channels)
 
     # ------------------------------------------------------------ following the chain
 
@@ -276,6 +322,7 @@ class JobLifecycle(Generic[A]):
         elif self.state == "assigning":
             raise JobClosed(f"job {job.number} was closed before its miners were drawn")
         else:
+            self._is_over_on_chain = True
             raise JobClosed(
                 f"job {job.number} is over: its deadline has passed, or another process closed it"
             )
@@ -406,15 +453,15 @@ class JobLifecycle(Generic[A]):
     # ------------------------------------------------------------ closing
 
     async def _finish(self) -> None:
-        """Close the job, stop its tasks, and leave any remaining step to job recovery."""
+        """Park or close the job, stop its tasks, and leave any remaining step to job recovery."""
         self.end()
         try:
             if self._opened is not None:
-                self.state = "closing"
+                self.state = "running" if self.will_park else "closing"
                 try:
                     await self._flush()
                 finally:
-                    await self._close_on_chain()
+                    await self._park_or_close()
             elif not self._opening_may_come:
                 self.state = "failed" if self._has_failed else "closed"
         finally:
@@ -435,6 +482,13 @@ class JobLifecycle(Generic[A]):
             async with asyncio.timeout(HURRIED_FLUSH_SECONDS if self._hurry else FLUSH_SECONDS):
                 while any(each.channel.is_ready and not each.is_settled for each in assignments):
                     await asyncio.sleep(0.01)
+
+    async def _park_or_close(self) -> None:
+        if self.will_park and self._keep is not None and self._keep():
+            self.state = "parked"
+        else:
+            self.state = "closing"
+            await self._close_on_chain()
 
     async def _close_on_chain(self) -> None:
         seconds = CLOSE_SECONDS + (0 if self._hurry else self.chain.confirmation_wait_seconds)

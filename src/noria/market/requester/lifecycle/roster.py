@@ -15,6 +15,7 @@ from noria.market.requester.budget import AssignmentBudget, JobBudget
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.lifecycle.parking import ParkedChannel
 from noria.market.requester.lifecycle.workload import A, Workload
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -59,6 +60,14 @@ class Roster(Generic[A]):
         self._clock = clock
         self._connections: list[Connection] = []
         self._sessions: dict[MinerChannel, asyncio.Task[None]] = {}
+        self._parked: dict[tuple[Claimant, int], ParkedChannel] = {}
+
+    def adopt(self, channels: Sequence[ParkedChannel]) -> None:
+        """Restore each of these channels when the chain first shows its assignment."""
+        root = self._config.domain.genesis_root
+        self._parked = {
+            (Claimant(root, each.job, each.index, each.miner), each.price): each for each in channels
+        }
 
     @property
     def everyone(self) -> list[A]:
@@ -73,12 +82,10 @@ class Roster(Generic[A]):
     def update(self, job: Job, rows: Sequence[ChainAssignment]) -> list[A]:
         """Supersede the assignments that the chain lacks, and add and return those that are new."""
         root = self._config.domain.genesis_root
-        caps = {
-            (Claimant(root, job.number, row.k, row.miner), row.price + job.royalty): row.cap for row in rows
-        }
-        self.supersede([each for each in self.current if _identity(each.channel) not in caps])
+        found = {(Claimant(root, job.number, row.k, row.miner), row.price + job.royalty): row for row in rows}
+        self.supersede([each for each in self.current if _identity(each.channel) not in found])
         known = {_identity(each.channel) for each in self.current}
-        added = [self._add(*identity, cap) for identity, cap in caps.items() if identity not in known]
+        added = [self._add(*identity, row) for identity, row in found.items() if identity not in known]
         # Other threads take snapshots, and `list.sort` would show them an empty list.
         self.current[:] = sorted(self.current, key=lambda each: each.channel.claimant.index)
         return added
@@ -105,21 +112,23 @@ class Roster(Generic[A]):
         session = MinerSession(assignment, connection, partial(self._chain.contact, channel.claimant.miner))
         self._sessions[channel] = self._tasks.spawn(self._workload.serve(assignment, session))
 
-    def _add(self, claimant: Claimant, price: int, cap: int) -> A:
+    def _add(self, claimant: Claimant, price: int, row: ChainAssignment) -> A:
         former = [each for each in self.superseded if _identity(each.channel) == (claimant, price)]
         if former:
             (assignment,) = former
             self.superseded.remove(assignment)
             assignment.channel.resume()
-            assignment.channel.set_cap(cap)
+            assignment.channel.set_cap(row.cap)
         else:
             channel = MinerChannel(
                 claimant,
                 self._config.terms(claimant.job, self._transport.peer_id),
-                AssignmentBudget(price, cap),
+                AssignmentBudget(price, row.cap),
                 on_ban=partial(self._on_ban, claimant.miner),
                 clock=self._clock,
             )
+            if (parked := self._parked.pop((claimant, price), None)) is not None:
+                parked.restore(channel, row.next_index)
             assignment = self._workload.on_assigned(channel)
         self._budget.assignments[claimant.index] = assignment.channel.budget
         self.current.append(assignment)

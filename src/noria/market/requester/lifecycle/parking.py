@@ -1,0 +1,91 @@
+"""What a process needs to continue a job that another one has left open. No total comes from a miner."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobPlan
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
+from noria.work.units.receipts import decode_receipt
+
+
+class EarlierWork(msgspec.Struct, frozen=True):
+    """A miner's verified and approved work for earlier programs, which is no part of the adopter's costs.
+
+    Attributes
+    ----------
+    wei, count
+        The price and the number of its receipts.
+    last_receipts
+        The last of them, encoded and in order. The miner's next batch may begin with these.
+    last_unit
+        The highest unit number.
+    uploaded_bytes
+        The size of the inputs that the miner keeps until the job ends.
+    """
+
+    wei: int
+    count: int
+    last_receipts: tuple[bytes, ...]
+    last_unit: int
+    uploaded_bytes: int
+
+
+class ParkedChannel(msgspec.Struct, frozen=True):
+    """The money of one assignment.
+
+    Attributes
+    ----------
+    job, index, miner, price
+        The assignment's identity. The price includes the royalty.
+    allowed
+        The highest voucher total.
+    receipts
+        The encoded, verified receipts that count as the adopter's own. Equal ones count once.
+    """
+
+    job: int
+    index: int
+    miner: Address
+    price: int
+    allowed: int = 0
+    receipts: tuple[bytes, ...] = ()
+    earlier: EarlierWork | None = None
+
+    def restore(self, channel: MinerChannel, committed_count: int) -> None:
+        """Fill a new channel, whose first `committed_count` receipts are on chain."""
+        budget = channel.budget
+        budget.allowed = self.allowed
+        if (earlier := self.earlier) is not None:
+            channel.earlier = earlier
+            budget.earlier = earlier.wei
+            budget.received = earlier.wei
+            budget.verified = earlier.wei
+            channel.receipts.begin_after(earlier.count, earlier.last_receipts)
+        for receipt in sorted(map(decode_receipt, set(self.receipts)), key=lambda each: each.index):
+            channel.receive(receipt)
+            channel.verify(receipt)
+        channel.receipts.committed_count = committed_count
+
+
+class ParkedJob(msgspec.Struct, frozen=True):
+    """An open job: its secret session key, its number and opening block, its plan and its channels."""
+
+    session_key: bytes
+    number: int
+    block: int
+    plan: JobPlan
+    channels: tuple[ParkedChannel, ...] = ()
+
+    def configure(self, config: JobConfig) -> JobConfig:
+        """Return the configuration with this job's key and plan."""
+        return replace(config, session_key=PrivateKey(self.session_key), plan=self.plan)
+
+    def __repr__(self) -> str:
+        """Omit the session key, because representations end up in logs."""
+        return f"ParkedJob(number={self.number})"
