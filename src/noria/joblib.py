@@ -62,6 +62,7 @@ class _NativeRunner(BatchRunner):
     call_some = staticmethod(chunks.call_some)
 
     def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
+        executor._backend.native.refuse_groups("joblib")
         super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)
         self._seeded = executor._backend.native.seeded
 

@@ -5,6 +5,7 @@
     input  = header length u32 ‖ header (a `Call` in MessagePack) ‖ payload
     output = stdout length u32 ‖ stdout ‖ manifest of the new files        with status OK
            = the reason, in UTF-8                                          with any other status
+           = the reason ‖ 0 ‖ manifest of the checkpoint                   if that call has left one
 
 Lengths are little-endian. A command has no payload. That of a Python call is ``bootstrap length u32 ‖
 bootstrap ‖ rest``: the bootstrap is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns
@@ -52,6 +53,8 @@ Requirement: TypeAlias = Annotated[
 """A normalised name with a version or `SENT`. pip cannot take it for an option, a path or a URL."""
 VariableName: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00=]+\Z")]
 Argument: TypeAlias = Annotated[str, Meta(pattern=r"\A[^\x00]*\Z")]
+CHECKPOINT_NAME: Final = r"(?!(tmp|dev)\Z)[A-Za-z0-9_][A-Za-z0-9_.=+-]{0,99}"
+"""A file directly in the working folder. No manifest may have a ``tmp`` or a ``dev``."""
 
 
 class InvalidCall(Error, ValueError):
@@ -75,6 +78,9 @@ class Call(Message, frozen=True, omit_defaults=True):
         Whether the call outlives its job, because a later job may order the same unit.
     env
         The names and values of environment variables, sorted by name. Miners of 0.3.0 refuse any.
+    checkpoint
+        The file that returns if the call fails, and that it may change if its folder has one. Miners of 0.3.0
+        refuse it.
     """
 
     cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
@@ -86,6 +92,7 @@ class Call(Message, frozen=True, omit_defaults=True):
     packages: Annotated[tuple[Requirement, ...], Meta(max_length=1024)] = ()
     is_resumable: bool = False
     env: Annotated[tuple[tuple[VariableName, Argument], ...], Meta(max_length=ENV_COUNT_MAX)] = ()
+    checkpoint: Annotated[str, Meta(pattern=rf"\A({CHECKPOINT_NAME})?\Z")] = ""
 
     @property
     def fuel_limit(self) -> int:

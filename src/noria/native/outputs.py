@@ -1,13 +1,14 @@
-"""The output of a native call that has succeeded: its stdout, and the files that it has made."""
+"""The output of a native call: its stdout and its new files, or why it has failed and its checkpoint."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX
-from noria.work.files.manifest import Folder, InvalidFolder
+from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
+from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
 from noria.work.results.decode import MalformedResult
+from noria.work.units.receipts import Status
 
 
 def pack_output(stdout: bytes | bytearray, files: Folder) -> bytes:
@@ -20,8 +21,32 @@ def split_output(output: bytes) -> tuple[bytes, Folder]:
     length = int.from_bytes(output[:4], "little")
     if length > STDOUT_BYTES_MAX:
         raise MalformedResult(f"a call's stdout has at most {STDOUT_BYTES_MAX:,} bytes, not {length:,}")
+    return output[4 : 4 + length], _parse(output[4 + length :])
+
+
+def split_result(status: Status, output: bytes) -> tuple[bytes, Folder]:
+    """Act like `split_output`, but return the reason and the checkpoint if the status is not OK."""
+    if status == Status.OK:
+        return split_output(output)
+    reason, _, manifest = output.partition(b"\0")
+    return reason, _parse(manifest) if manifest else EMPTY_FOLDER
+
+
+def with_checkpoint(status: Status, output: bytes, checkpoint: Folder) -> bytes:
+    """Add a checkpoint to the output of a call that has raised an exception or failed otherwise."""
+    if status == Status.OK:
+        return pack_output(split_output(output)[0], checkpoint)
+    return output + b"\0" + checkpoint.manifest
+
+
+def is_checkpoint(files: Folder, call: Call) -> bool:
+    """Return whether a folder holds the call's checkpoint and nothing else."""
+    return [entry.path for entry in files.entries] == [call.checkpoint] and files.chunk_bytes == CHUNK_BYTES
+
+
+def _parse(manifest: bytes) -> Folder:
     try:
-        return output[4 : 4 + length], Folder.parse(output[4 + length :], bytes_max=FOLDER_BYTES_MAX)
+        return Folder.parse(manifest, bytes_max=FOLDER_BYTES_MAX)
     except InvalidFolder as error:
         raise MalformedResult(f"the list of a call's new files is invalid: {error}") from None
 

@@ -37,12 +37,12 @@ from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.native.calls import UNREADABLE, Call
 from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.private_folder import process_folder
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
-from noria.native.outputs import split_output, spooled
+from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.work.files.manifest import FolderId
 from noria.work.results.decode import MalformedResult
-from noria.work.units.receipts import Status
 
 HEARTBEAT_MILLISECONDS: Final = 1_000
 """Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""
@@ -58,7 +58,8 @@ SETUP_SECONDS: Final = 3_600.0
 class NativeAssignment:
     """One miner's calls, its room for more, and the vouchers that release its results.
 
-    `on_change` gets the unit whose attempts have changed, if any. Without a `spool_folder`, no files arrive.
+    `on_change` gets the unit whose attempts have changed, if any. Without a `spool_folder`, the only files
+    that arrive are checkpoints.
 
     Attributes
     ----------
@@ -462,15 +463,15 @@ class NativeAssignment:
             find_proof=partial(self.channel.receipts.find_proof, result.index),
         )
         try:
-            folder = split_output(output)[1] if signed.receipt.status is Status.OK else None
+            folder = split_result(signed.receipt.status, output)[1]
         except MalformedResult as error:
             raise InvalidClaim(f"the output of unit {result.number} is invalid: {error}") from None
         self.channel.receive(signed.receipt)
         self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         files = None
-        if folder is not None and self._spool_folder is not None:
-            attempt.spool = self._spool_folder / secrets.token_hex(16)
+        if self._spool_folder is not None or is_checkpoint(folder, unit.call):
+            attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)
             attempt.missing, files = dict(folder.chunks), spooled(folder, attempt.spool)
         attempt.result = NativeResult(
             unit_id=work.unit_id,
@@ -509,7 +510,8 @@ class NativeAssignment:
 def _failure(reason: str, message: str) -> str:
     # This client has checked the header, and an older miner has no other sign for what it does not know.
     if message.startswith(UNREADABLE):
-        what = "takes no env=" if "`env`" in message else "cannot read the call's list of packages"
+        unknown = (f"takes no {field}=" for field in ("env", "checkpoint") if f"`{field}`" in message)
+        what = next(unknown, "cannot read the call's list of packages")
         return f"runs an older release, which {what}: its owner must upgrade Noria"
     lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
     return "could not run it: " + "\n    ".join(lines)

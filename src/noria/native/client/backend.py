@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import InvalidStateError
 from contextlib import suppress
+from copy import copy
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -22,23 +24,26 @@ from noria.client.job.verified import WINDOW
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CHUNK_MAX, ChunkSizer
 from noria.client.random_streams import RandomStreams
-from noria.market.requester.units import Part, WorkUnit
+from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
-from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, check_env, pack_header
+from noria.native.calls import FOLDER_BYTES_MAX, Call, check_env
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.build import Builder
 from noria.native.client.image.origins import Origins
-from noria.native.client.local import LocalJob
+from noria.native.client.limits import CallOptions
+from noria.native.client.local import LocalJob, calls_at_once
 from noria.native.client.requirements import Requirements
+from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.thread import NativeJobThread
+from noria.primitives.errors import InvalidOption
 from noria.work.functions import Arguments
-from noria.work.preludes.call_setup import CallSetup
+from noria.work.preludes.call_setup import CallSetup, call_setup
 
 T = TypeVar("T")
 
-NONCE_BYTES: Final = 16
 CHUNK_NS: Final = 10**9
 """Time after which an automatic chunk begins no further call."""
 CHUNKS_PER_WORKER: Final = 4
@@ -50,7 +55,7 @@ class NativeCalls:
 
     def __init__(
         self,
-        limits: Call,
+        options: CallOptions,
         origins: Origins,
         setup: CallSetup,
         seed: int | None,
@@ -62,10 +67,41 @@ class NativeCalls:
             raise TypeError(f"trust_results must be True or False, not {trust_results!r:.40}")
         self._trusts = trust_results
         check_env(setup.env)
-        self.limits = msgspec.structs.replace(limits, env=setup.env)
+        self.options = options
+        self.limits = msgspec.structs.replace(options.header(), env=setup.env)
         self.streams = RandomStreams(seed)
         self._builder = Builder(origins, setup, is_seeded=self.streams.is_seeded)
         self.files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
+
+    def with_options(self, options: CallOptions, env: Mapping[str, str] | None) -> NativeCalls:
+        """Return a copy with other options and further variables. It shares the files and random streams."""
+        other = copy(self)
+        setup = self._builder.setup
+        merged = dict(setup.env) | dict(call_setup(env, None, ()).env)
+        variables = call_setup(merged, None, ()).env
+        check_env(variables)
+        other.options = options
+        other.limits = msgspec.structs.replace(options.header(), env=variables)
+        if variables != setup.env:
+            setup = replace(setup, env=variables)
+            other._builder = Builder(self._builder.origins, setup, is_seeded=self.streams.is_seeded)
+            # The initializer's arguments stay as they were when the executor copied them.
+            other._builder.initializer = self._builder.initializer
+        return other
+
+    @property
+    def single_option(self) -> str:
+        """The name of an option for which each call needs a unit of its own; empty if there is none."""
+        if self.limits.checkpoint:
+            return "checkpoint"
+        return "retries" if self.options.retries else ""
+
+    def refuse_groups(self, cause: str) -> None:
+        """Raise `InvalidOption` if calls must not share a unit, as they would through `cause`."""
+        if option := self.single_option:
+            raise InvalidOption(
+                option, f"applies to single calls, but {cause} groups them: remove one of the two"
+            )
 
     def seeded(self, fn: Callable[..., T]) -> Callable[..., T]:
         """Give one call of a function its random stream, if the executor has a seed."""
@@ -108,10 +144,18 @@ class NativeBackend:
         self.calls = lifetime.calls
         self._job = job
         self._lifetime = lifetime
-        self._workers = workers
+        self.workers = workers
         self._requirements: dict[Hashable, Requirements] = {}
         # The header takes one part.
         self._shared = SharedParts(BUFFERS_MAX - 1)
+
+    def with_options(self, options: CallOptions, env: Mapping[str, str] | None) -> NativeBackend:
+        """Return a backend for the same job whose calls have other options, or raise `ValueError`."""
+        other = copy(self)
+        other.native = self.native.with_options(options, env)
+        if isinstance(self._job, LocalJob):
+            other.workers = calls_at_once(other.native.limits, self._job.workers)
+        return other
 
     def check_open(self) -> None:
         """Raise `RuntimeError` after shutdown or in a forked process."""
@@ -119,6 +163,8 @@ class NativeBackend:
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
+        if getattr(fn, "__module__", None) == "dask.local":
+            self.native.refuse_groups("Dask")
         name = name_of(fn)
         kind = kind_of(fn)
 
@@ -132,6 +178,8 @@ class NativeBackend:
 
     def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
+        if chunksize not in (None, 1):
+            self.native.refuse_groups("chunksize")
         items = read_items()
         name = name_of(fn)
         kind = kind_of(fn)
@@ -152,23 +200,25 @@ class NativeBackend:
                 is_bounded=True,
             )
 
-        if chunksize is not None:
+        if chunksize is not None or self.native.single_option:
             return MapPlan(start, WINDOW)
         sizer = ChunkSizer(2 * CHUNK_NS)
-        window = CHUNKS_PER_WORKER * self._workers
+        window = CHUNKS_PER_WORKER * self.workers
         most = max(1, len(items) // window) if items else CHUNK_MAX
         return MapPlan(start, window, lambda: min(most, sizer.size()), partial(self._note, sizer))
 
-    def start_command(self, argv: Sequence[AnyPath], nonce: bytes | None, label: str) -> NativeFuture[bytes]:
-        """Queue a command. See `NativeExecutor.submit_command`."""
+    def start_command(
+        self, argv: Sequence[AnyPath], nonce: bytes | None, label: str, record: AttemptRecord | None = None
+    ) -> NativeFuture[bytes]:
+        """Queue a command. See `NativeExecutor.submit_command`. A `record` replaces the nonce."""
         words, _, files = self.native.files.call(None, argv, has_future=False)
         if not (command := tuple(map(os.fspath, words))):
             raise ValueError("the command is empty")
-        call = self._header(command=command, is_resumable=nonce is not None)
-        call = call if nonce is None else msgspec.structs.replace(call, nonce=nonce)
+        record = record or AttemptRecord(seed=nonce)
+        call = self._header(record, command=command)
         output = self.native.files.output
         future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, output)
-        return self._queue(future, call, (), files, command[0], label or " ".join(command)[:200])
+        return self._queue(future, record, call, (), files, command[0], label or " ".join(command)[:200])
 
     def clear(self) -> None:
         """Free the data that was kept for later calls."""
@@ -179,8 +229,8 @@ class NativeBackend:
         with suppress(InvalidStateError):
             sizer.note(max(1, calls), unit.fuel // self.native.limits.cores, 0)
 
-    def _header(self, **what: Any) -> Call:
-        return msgspec.structs.replace(self.native.limits, nonce=os.urandom(NONCE_BYTES), **what)
+    def _header(self, record: AttemptRecord, **what: Any) -> Call:
+        return msgspec.structs.replace(self.native.limits, is_resumable=record.is_resumable, **what)
 
     def _start(
         self,
@@ -191,20 +241,23 @@ class NativeBackend:
         label: str,
         *,
         may_split: bool,
+        record: AttemptRecord | None = None,
         **how: bool,
     ) -> NativeFuture[Any]:
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
         needed = self._requirements.get(kind, sent.requirements) | sent.requirements
         self._requirements[kind] = needed
-        call = self._header(python=sent.python)
+        record = record or AttemptRecord()
+        call = self._header(record, python=sent.python)
         if not isinstance(self._job, LocalJob):
             call = needed.put_into(call)
         future = NativeFuture(name, sent.decode, call, files, self.native.files.output, may_split=may_split)
-        return self._queue(future, call, self._shared.split(sent.pieces), files, kind, label, **how)
+        return self._queue(future, record, call, self._shared.split(sent.pieces), files, kind, label, **how)
 
     def _queue(
         self,
         future: NativeFuture[T],
+        record: AttemptRecord,
         call: Call,
         payload: tuple[Part, ...],
         files: UnitFiles,
@@ -214,19 +267,7 @@ class NativeBackend:
         is_next: bool = False,
         is_bounded: bool = False,
     ) -> NativeFuture[T]:
-        unit = WorkUnit(
-            PROGRAM,
-            (Part(pack_header(call), None), *payload),
-            call.fuel_limit,
-            on_result=future.receive,
-            on_error=future.fail,
-            on_start=future.begin,
-            kind=kind,
-            is_next=is_next,
-            label=label,
-            folder=files.source if files.source and files.source.folder.entries else None,
-        )
-        future.canceller = self._job.stop_unit
-        future.unit = unit
-        self._job.add(unit, future, is_bounded=is_bounded)
+        retries = self.native.options.retries
+        series = AttemptSeries(self._job, record, retries, call, payload, files.source, kind, label, is_next)
+        series.order(future, is_bounded=is_bounded)
         return future

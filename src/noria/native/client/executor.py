@@ -35,7 +35,7 @@ from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.native.client.backend import NativeBackend, NativeCalls
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import Origins
-from noria.native.client.limits import limits_of, refuse_options
+from noria.native.client.limits import CallOptions, refuse_options
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.thread import NativeJobThread
@@ -67,6 +67,10 @@ class NativeExecutor(futures.Executor):
         Each call's memory, such as ``"16 GiB"``, or bytes; by default 2 GiB for each core.
     time_limit
         Each call's time, such as ``"6h"``, or seconds; one hour by default.
+    retries
+        How often to repeat a call that raises, crashes, or runs out of time or memory. Each attempt is paid.
+    checkpoint
+        The name of a file in which a call saves its progress. Its next attempt finds the file again.
     replicas
         Number of miners that run each call; one by default. Results that differ raise `NoAgreement`.
     miners
@@ -103,6 +107,8 @@ class NativeExecutor(futures.Executor):
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
+        retries: int = 0,
+        checkpoint: AnyPath | None = None,
         node: str | None = None,
         replicas: int | None = None,
         max_price: str | int | None = None,
@@ -124,9 +130,9 @@ class NativeExecutor(futures.Executor):
         **refused: object,
     ) -> None:
         refuse_options(refused)
-        limits = limits_of(cores_per_call, memory, time_limit)
+        per_call = CallOptions(cores_per_call, memory, time_limit, retries, checkpoint, replicas)
         setup = call_setup(env, initializer, initargs)
-        native = NativeCalls(limits, Origins(packages, fresh), setup, seed, files, output, trust_results)
+        native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
         options = JobOptions(
             node=node,
             replicas=1 if replicas is None else replicas,
@@ -159,6 +165,8 @@ class NativeExecutor(futures.Executor):
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
+        retries: int = 0,
+        checkpoint: AnyPath | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
         seed: int | None = None,
@@ -186,13 +194,13 @@ class NativeExecutor(futures.Executor):
         refuse_options(refused)
         if max_workers is not None and (type(max_workers) is not int or max_workers < 1):
             raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
-        limits = limits_of(cores_per_call, memory, time_limit)
-        if memory is None:
-            limits = limits_of(cores_per_call, min(limits.memory_bytes, total_memory_bytes()), time_limit)
-        workers = min(calls_at_once(limits), max_workers or calls_at_once(limits))
+        per_call = CallOptions(
+            cores_per_call, memory, time_limit, retries, checkpoint, machine_bytes=total_memory_bytes()
+        )
+        workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs)
-        native = NativeCalls(limits, Origins(packages, fresh), setup, seed, files, output, trust_results)
-        job = LocalJob(limits, workers)
+        native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
+        job = LocalJob(max_workers)
         self = cls.__new__(cls)
         self._open(native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers)
         return self
@@ -204,7 +212,6 @@ class NativeExecutor(futures.Executor):
         self._lifetime = lifetime
         self._backend = NativeBackend(native, job, lifetime, workers)
         self._dispatcher: Dispatcher[NativeFuture[Any]] = Dispatcher(self._backend)
-        self._workers = workers
         finish_at_exit(lifetime)
         shuffle_in_tasks()
 
@@ -212,7 +219,7 @@ class NativeExecutor(futures.Executor):
     def _max_workers(self) -> int:
         """The worker count that libraries see. Dask reads it just before it plans a table's graph."""
         shuffle_in_tasks()
-        return self._workers
+        return self._backend.workers
 
     # ------------------------------------------------------------ concurrent.futures
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections import UserDict
 from collections.abc import Callable, Mapping
+from concurrent.futures import CancelledError
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -16,12 +18,16 @@ from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import warn_of_job
 from noria.client.maps.chunks import LongCallFailed
 from noria.client.network_futures import NetworkFuture
+from noria.market.requester.errors import NoAgreement
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.calls import Call
 from noria.native.client import reports
 from noria.native.client.result import NativeResult
-from noria.native.jail.worker import ESCAPE
-from noria.native.outputs import split_output
+from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.retries.series import AttemptSeries
+from noria.native.jail.worker import ESCAPE, clip
+from noria.native.outputs import split_output, split_result
+from noria.primitives.types import Wei
 from noria.work.files.manifest import EMPTY_FOLDER, Entry
 from noria.work.files.source import FolderSource
 from noria.work.guest.kinds import UnencodableValue
@@ -43,6 +49,10 @@ FAILURES: Final = {
         "{name} was ended, because {reason}: write less, split the work, or return large data as files"
     ),
 }
+STUCK: Final = (
+    "{name} reached its time limit of {seconds:,} s without a new complete checkpoint, so a retry would get "
+    "no further: save {checkpoint!r} more often, or raise time_limit (--time-limit)"
+)
 
 
 class NativeFuture(NetworkFuture[T]):
@@ -65,6 +75,30 @@ class NativeFuture(NetworkFuture[T]):
         self._output = output
         self._saved: dict[str, str] = {}
         self._is_kept = self._is_resumable = call.is_resumable
+        self._attempts = 0
+        self._earlier_log = b""
+        self._is_between_attempts = False
+        self._may_retry = True
+        # `AttemptSeries.order` sets these. The series holds the input, and so goes when the call ends.
+        self.series: AttemptSeries | None = None
+        self.record: AttemptRecord | None = None
+
+    @property
+    def attempts(self) -> int:
+        """The number of attempts that have ended so far. Those on lost miners do not count."""
+        return self._attempts
+
+    @property
+    def cost(self) -> Wei:
+        """Total price of all attempts in wei, also if a retry was stopped or could not start."""
+        if self.done() and self.settled is None and self._attempts:
+            return Wei(self._earlier_cost)
+        return super().cost
+
+    @property
+    def checkpoint(self) -> Path | None:
+        """The last checkpoint of a failed or stopped call. Without ``resume`` it goes with this future."""
+        return self.record.path if self.record is not None and self._has_no_result() else None
 
     @property
     def paths(self) -> dict[str, Path]:
@@ -79,18 +113,89 @@ class NativeFuture(NetworkFuture[T]):
         """The files of `paths`. Looking one up reads it from the disk."""
         return _Files(self.paths)
 
+    def cancel(self) -> bool:
+        """Cancel the call if it waits for an attempt. A running attempt goes on, but is the last."""
+        with self._condition:
+            self._may_retry = False
+            is_waiting = self._is_between_attempts and not self.done()
+            self._is_stopping |= is_waiting
+        if not is_waiting:
+            return super().cancel()
+        self._cancel_unit()
+        return True
+
+    def begin(self) -> bool:
+        """Mark an attempt as running; return False if the call was cancelled."""
+        with self._condition:
+            if self._is_between_attempts and not self._may_retry:
+                return False
+            self._is_between_attempts = False
+        return super().begin()
+
     def keep_at_miner(self) -> None:
         """Leave a resumable call's result to a later job. Call it from a callback that could not save it."""
         self._is_kept = self._is_resumable
 
     def receive(self, result: VerifiedResult) -> None:
-        """Complete the future, and release the result unless a later job may save what this one could not."""
+        """Retry the call or complete it. Release the result, unless only a later job can save it."""
         assert isinstance(result, NativeResult)
+        self._attempts += 1
+        series = self.series
         try:
+            if series is not None and series.has_failed(result):
+                self._retry_or_settle(series, result)
+                return
             self.settle(result)
+            if series is not None and not self._is_kept and not self._has_no_result():
+                series.record.note_success()
         finally:
+            if self.done():
+                self.series = None
             if not self._is_kept:
                 result.release()
+
+    def fail(self, error: BaseException) -> None:
+        """Complete the future with an error that no retry follows."""
+        if isinstance(error, NoAgreement) and self.record is not None:
+            # With the same nonce, a later run would get the same two results.
+            with suppress(OSError):
+                self.record.note_failure(None, is_final=True)
+        self.series = None
+        super().fail(error)
+
+    def _has_no_result(self) -> bool:
+        return self.done() and (self.cancelled() or self.exception() is not None)
+
+    def _retry_or_settle(self, series: AttemptSeries, result: NativeResult) -> None:
+        self._is_kept = self._is_resumable
+        try:
+            is_due = series.note_failure(result)
+        except Exception as error:
+            error.add_note(f"This machine could not store the failed attempt of {self._name}.")
+            self.charge(result)
+            self.fail(error.with_traceback(None))
+            return
+        self._is_kept = False
+        with self._condition:
+            self._is_between_attempts = is_due and self._may_retry
+        if not self._is_between_attempts and not self._is_stopping:
+            self.settle(result)
+            return
+        self.charge(result)
+        self._earlier_log = clip(self._earlier_log + reports.without_reports(result.log))
+        if self._is_stopping:
+            self.fail(CancelledError())
+        else:
+            self._retry(series)
+
+    def _retry(self, series: AttemptSeries) -> None:
+        try:
+            series.order(self)
+        except Exception as error:
+            self.fail(error.with_traceback(None))
+        if self._is_stopping:
+            # The request has come before the job knew the new unit.
+            self._cancel_unit()
 
     def _finish(
         self,
@@ -101,20 +206,26 @@ class NativeFuture(NetworkFuture[T]):
         outcome: Outcome,
     ) -> T:
         self._is_kept = False
-        self._log = reports.without_reports(outcome.log)
+        self._log = clip(self._earlier_log + reports.without_reports(outcome.log))
         last = reports.last_call(outcome.log) if may_split else None
         if outcome.status != Status.OK:
             is_own_fault = last is not None and _is_own_fault(outcome.status, last[1] / call.seconds)
             if may_split and not is_own_fault:
                 # Halving the chunk would pay for the failing call a dozen times.
                 raise NeedsOwnUnit
-            reason = printable(outcome.output[:REASON_BYTES].decode(errors="replace"))
+            stated = split_result(outcome.status, outcome.output)[0]
+            reason = printable(stated[:REASON_BYTES].decode(errors="replace"))
             words = FAILURES.get(outcome.status, "{name} failed: {reason}")
-            message = words.format(name=self._name, reason=reason, seconds=call.seconds)
+            if self.series is not None and self.series.is_stuck:
+                words = STUCK
+            message = words.format(
+                name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint
+            )
             failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
             raise failed if last is None else LongCallFailed(last[0], failed)
         stdout, folder = split_output(outcome.output)
         entries = [entry for entry in folder.entries if not entry.path.endswith("/")]
+        entries = [entry for entry in entries if entry.path != call.checkpoint]
         if entries and files.on_scratch is not None:
             files.on_scratch()
         if entries and files.calls > 1:
@@ -128,7 +239,10 @@ class NativeFuture(NetworkFuture[T]):
                 raise
             raise LongCallFailed(last[0], error.with_traceback(None)) from None
         self._save(entries, call, files, reports.sought(outcome.log, call.command))
-        for loss in reports.losses(outcome.log):
+        losses = reports.losses(outcome.log)
+        if call.checkpoint and self._output is not None and not entries:
+            losses.append(f"the checkpoint {call.checkpoint!r} is deleted: save results under another name")
+        for loss in losses:
             if (topic := (self._name, QUOTED.sub("", loss))) not in files.told:
                 files.told.add(topic)
                 warn_of_job(f"files of {self._name} may be incomplete: {printable(loss)}", FileNotWritten)

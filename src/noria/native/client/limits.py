@@ -1,13 +1,17 @@
-"""The share of a machine that each call of a `NativeExecutor` reserves, and the options that it refuses."""
+"""The limits and retries of a `NativeExecutor`'s calls, and the options that it refuses."""
 
 from __future__ import annotations
 
 import math
+import os
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
 
-from noria.native.calls import CORES_MAX, MEMORY_BYTES_MIN, Call, pack_header
+import msgspec
+
+from noria.native.calls import CHECKPOINT_NAME, CORES_MAX, MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import InvalidOption
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
@@ -25,6 +29,45 @@ REFUSED: Final = {
     "fuel_limit": "follows from cores_per_call and time_limit: set these",
     "runtime": "is the sandbox's; a native call gets this version of Python and its packages: remove it",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class CallOptions:
+    """The options of `NativeExecutor` that may differ between its calls, as the user has given them.
+
+    `machine_bytes` bounds the default memory.
+    """
+
+    cores_per_call: int | None = None
+    memory: str | int | None = None
+    time_limit: str | float | None = None
+    retries: int = 0
+    checkpoint: str | os.PathLike[str] | None = None
+    replicas: int | None = None
+    machine_bytes: int | None = None
+
+    def header(self) -> Call:
+        """Return a header with the limits and the checkpoint, or raise `ValueError` for any option."""
+        if type(self.retries) is not int or self.retries < 0:
+            raise InvalidOption("retries", f"must be an integer of at least 0, not {self.retries!r:.40}")
+        limits = limits_of(self.cores_per_call, self.memory, self.time_limit)
+        size = limits.memory_bytes
+        if self.memory is None and self.machine_bytes is not None:
+            size = min(size, self.machine_bytes)
+        return msgspec.structs.replace(limits, memory_bytes=size, checkpoint=self._checkpoint_name())
+
+    def _checkpoint_name(self) -> str:
+        name = os.fspath(self.checkpoint) if isinstance(self.checkpoint, os.PathLike) else self.checkpoint
+        if name is None or name == "":
+            return ""
+        if not isinstance(name, str) or not re.fullmatch(CHECKPOINT_NAME, name):
+            raise InvalidOption(
+                "checkpoint",
+                f'must be a plain file name without a folder, such as "state.pt", not {name!r:.60}',
+            )
+        if self.replicas not in (None, 1):
+            raise InvalidOption("checkpoint", "needs one replica, because two would stop at different points")
+        return name
 
 
 def refuse_options(options: Mapping[str, object]) -> None:

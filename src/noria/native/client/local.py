@@ -6,7 +6,8 @@ import os
 import shutil
 import threading
 import time
-from concurrent.futures import CancelledError, Future
+from collections import OrderedDict
+from concurrent.futures import CancelledError
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,15 +20,14 @@ from noria.native.calls import PROGRAM, Call, split_input
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
-from noria.native.outputs import split_output, spooled
+from noria.native.outputs import split_result, spooled
 from noria.primitives.concurrency.interpreter_exit import started_executor
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Wei
 from noria.work.runtimes.memory import total_memory_bytes
-from noria.work.units.receipts import Status
 
 
-def calls_at_once(limits: Call) -> int:
+def calls_at_once(limits: Call, max_workers: int | None) -> int:
     """Return how many calls fit in this machine, or raise `InvalidOption` if none does."""
     cores = len(os.sched_getaffinity(0))
     memory = total_memory_bytes()
@@ -35,7 +35,7 @@ def calls_at_once(limits: Call) -> int:
         raise InvalidOption("cores_per_call", f"must be at most {cores} on this machine, not {limits.cores}")
     if limits.memory_bytes > memory:
         raise InvalidOption("memory", f"must be at most {memory >> 20:,} MiB on this machine")
-    return min(cores // limits.cores, memory // limits.memory_bytes)
+    return min(cores // limits.cores, memory // limits.memory_bytes, max_workers or cores)
 
 
 def local_summary(view: JobView) -> list[str]:
@@ -47,12 +47,13 @@ def local_summary(view: JobView) -> list[str]:
 @dataclass(slots=True)
 class _Live:
     owner: AnyNetworkFuture
-    task: Future[None]
     run: Run | None = None
 
 
 class LocalJob:
     """Has the methods of a `JobThread`. Each of its `workers` threads runs a unit and delivers the result.
+
+    Units start in order, each when its cores and memory are free, so small ones cannot starve a large one.
 
     Raises
     ------
@@ -60,11 +61,13 @@ class LocalJob:
         If this machine has no working jail.
     """
 
-    def __init__(self, limits: Call, workers: int) -> None:
+    def __init__(self, max_workers: int | None) -> None:
+        cores = len(os.sched_getaffinity(0))
+        self.workers = min(cores, max_workers or cores)
         self._folder = PrivateFolder()
         folder = self._folder.path
         storage = shutil.disk_usage(folder).free // 2
-        settings = MachineSettings(folder, workers * limits.cores, workers * limits.memory_bytes, storage)
+        settings = MachineSettings(folder, cores, total_memory_bytes(), storage)
         try:
             self._machine = Machine(settings, None)
         except BaseException:
@@ -73,13 +76,15 @@ class LocalJob:
         self._pid = os.getpid()
         self._start = time.monotonic()
         self._end: float | None = None
-        self._pool = started_executor(workers)
+        self._pool = started_executor(self.workers)
         # Reentrant, because a finaliser may stop a unit while its thread holds the lock.
         self._changed = threading.Condition(threading.RLock())
         self._delivering = threading.Lock()
         self._ending = threading.Lock()
         self._own = threading.local()
         self._live: dict[WorkUnit, _Live] = {}
+        self._waiting: OrderedDict[WorkUnit, Call] = OrderedDict()
+        self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
         self._units = self._done = self._fuel = 0
 
@@ -88,14 +93,29 @@ class LocalJob:
         with self._changed:
             if self._is_closed and not self.is_own_thread():
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            self._live[unit] = _Live(owner, self._pool.submit(self._serve, unit))
+            self._live[unit] = _Live(owner)
+            self._waiting[unit] = split_input(unit.parts[0].data)[0]
             self._units += 1
+            self._start_waiting()
+
+    def _start_waiting(self) -> None:
+        machine = self._machine.settings
+        while self._waiting and len(self._running) < self.workers:
+            unit, call = next(iter(self._waiting.items()))
+            calls = [call, *self._running.values()]
+            cores = sum(each.cores for each in calls)
+            memory = sum(each.memory_bytes for each in calls)
+            if self._running and (cores > machine.cores or memory > machine.memory_bytes):
+                return
+            if self._waiting.pop(unit, None) is not None:
+                self._running[unit] = call
+                self._pool.submit(self._serve, unit)
 
     def stop_unit(self, unit: WorkUnit) -> None:
         """Cancel a unit, even if it is running."""
         with self._changed:
             live = self._live.get(unit)
-            is_cancelled = live is not None and not live.task.cancelled() and live.task.cancel()
+            is_cancelled = self._waiting.pop(unit, None) is not None
         if is_cancelled:
             unit.on_error(CancelledError())
             self._forget(unit)
@@ -145,12 +165,14 @@ class LocalJob:
             cost=Wei(0),
             seconds=time.monotonic() - start,
             folder=None if unit.folder is None else unit.folder.folder.id,
-            files=spooled(split_output(ended.output)[1], spool) if ended.status == Status.OK else None,
+            files=spooled(split_result(ended.status, ended.output)[1], spool),
         )
 
     def _forget(self, unit: WorkUnit, spool: Path | None = None) -> None:
         with self._changed:
             del self._live[unit]
+            self._running.pop(unit, None)
+            self._start_waiting()
             self._changed.notify_all()
         if spool is not None:
             spool.unlink(missing_ok=True)

@@ -44,6 +44,16 @@ class PrivateFolder:
         self._remove()
 
 
+_OF_PROCESS: Final[dict[int, PrivateFolder]] = {}
+
+
+def process_folder() -> Path:
+    """Return a private folder that lasts as long as this process."""
+    if os.getpid() not in _OF_PROCESS:
+        _OF_PROCESS.setdefault(os.getpid(), PrivateFolder())
+    return _OF_PROCESS[os.getpid()].path
+
+
 def _remove(path: Path, lock: IO[str], owner: int) -> None:
     with lock, suppress(OSError):
         if os.getpid() == owner:

@@ -19,7 +19,7 @@ import msgspec
 
 from noria.market.miner.storage import journal_records
 from noria.market.miner.storage.journal import MinerJournal
-from noria.native.outputs import split_output, spooled
+from noria.native.outputs import split_result, spooled
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import sync_folder
 from noria.work.files.source import FolderSource
@@ -192,15 +192,13 @@ class KeptResults:
         OSError, MalformedResult, ChunkUnavailable
             If the file is damaged.
         """
-        if kept.status is not Status.OK:
-            return None
-        files = _files(self._folder / kept.file, kept.chunk_bytes, kept.output_bytes)
+        files = _files(self._folder / kept.file, kept.status, kept.chunk_bytes, kept.output_bytes)
         return files.read(chunk) if chunk in files.folder.chunks else None
 
 
 @lru_cache(maxsize=8)
-def _files(path: Path, offset: int, output_bytes: int) -> FolderSource:
-    return spooled(split_output(_read(path, offset, output_bytes))[1], path)
+def _files(path: Path, status: Status, offset: int, output_bytes: int) -> FolderSource:
+    return spooled(split_result(status, _read(path, offset, output_bytes))[1], path)
 
 
 def _read(path: Path, offset: int, size: int) -> bytes:

@@ -1,0 +1,1 @@
+"""Repeat a failed native call, from its last checkpoint. See `docs/reference/compute/checkpoints.md`."""

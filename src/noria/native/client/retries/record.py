@@ -1,0 +1,155 @@
+"""What a call's failed attempts leave to its next one: their count, and the latest checkpoint."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import weakref
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.client.private_folder import process_folder
+from noria.primitives.disk.files import atomic_file, sync_folder, write_atomically
+from noria.primitives.errors import OperationError
+from noria.work.files.manifest import Folder, InvalidFolder
+from noria.work.files.source import FolderSource
+
+NONCE_BYTES: Final = 16
+STATE: Final = "attempts"
+PREFIX: Final = "checkpoint-"
+
+
+class _State(msgspec.Struct, frozen=True):
+    seed: bytes
+    ended: int
+    retried: int
+    manifest: bytes
+
+
+class AttemptRecord:
+    """The failed attempts of one call.
+
+    Parameters
+    ----------
+    folder
+        The call's own folder, which the first failure creates. Without one, the record ends with this object.
+    seed
+        The nonce of the first attempt, up to 32 bytes; random by default. A record that was stored with
+        another seed is ignored.
+
+    Attributes
+    ----------
+    is_resumable
+        Whether a later process can derive the same nonces.
+    ended
+        The number of failed attempts, including those of earlier processes.
+    retried
+        The retries that the call has used. A final failure resets it, so that a new run has them all.
+    checkpoint, path
+        A folder with the latest checkpoint as its only file, and where that lies; None if there is none.
+
+    Raises
+    ------
+    OperationError
+        If the stored record is damaged.
+    """
+
+    def __init__(self, folder: Path | None = None, seed: bytes | None = None) -> None:
+        self._folder = folder
+        self._seed = os.urandom(NONCE_BYTES) if seed is None else seed
+        self.is_resumable = seed is not None
+        self.ended = 0
+        self.retried = 0
+        self.checkpoint: FolderSource | None = None
+        self.path: Path | None = None
+        if folder is not None:
+            self._load(folder)
+
+    @property
+    def nonce(self) -> bytes:
+        """The next attempt's nonce. After a crash it is the same, so a miner returns what it has kept."""
+        if not self.ended:
+            return self._seed
+        return hashlib.sha256(self._seed + self.ended.to_bytes(8, "little")).digest()
+
+    def note_failure(self, checkpoint: FolderSource | None, *, is_final: bool) -> None:
+        """Count a paid attempt and take its new checkpoint, both or neither, or raise `OSError`."""
+        if self._folder is not None and not self._folder.exists():
+            _make_folder(self._folder)
+        former = self.path
+        if checkpoint is not None:
+            self._copy(checkpoint)
+        self.ended += 1
+        self.retried = 0 if is_final else self.retried + 1
+        self._store(former)
+
+    def note_success(self) -> None:
+        """Delete the checkpoint of a call whose result is saved."""
+        if not self.ended:
+            return
+        former = self.path
+        self.checkpoint = None
+        self.path = None
+        self.retried = 0
+        with suppress(OSError):
+            self._store(former)
+
+    def _load(self, folder: Path) -> None:
+        try:
+            state = msgspec.msgpack.decode((folder / STATE).read_bytes(), type=_State)
+            listed = Folder.parse(state.manifest, bytes_max=FOLDER_BYTES_MAX) if state.manifest else None
+        except FileNotFoundError:
+            return
+        except (msgspec.MsgspecError, UnicodeDecodeError, InvalidFolder):
+            raise OperationError(f"{folder / STATE} is damaged: delete it to start the call anew") from None
+        if state.seed != self._seed:
+            return
+        self.ended = state.ended
+        self.retried = state.retried
+        if listed is not None and (path := folder / (PREFIX + listed.id.hex())).exists():
+            self._use(listed, path)
+
+    def _copy(self, checkpoint: FolderSource) -> None:
+        if self._folder is None:
+            path = process_folder() / (PREFIX + os.urandom(16).hex())
+            weakref.finalize(self, _delete, path, os.getpid())
+        else:
+            path = self._folder / (PREFIX + checkpoint.folder.id.hex())
+        with atomic_file(path, sync="folder", mode=0o600) as file:
+            file.writelines(map(checkpoint.read, checkpoint.folder.entries[0].chunks))
+        self._use(checkpoint.folder, path)
+
+    def _use(self, listed: Folder, path: Path) -> None:
+        chunks = listed.entries[0].chunks
+        places = {chunk: (path, index * listed.chunk_bytes) for index, chunk in enumerate(chunks)}
+        self.checkpoint = FolderSource(listed, places)
+        self.path = path
+
+    def _store(self, former: Path | None) -> None:
+        """Flush the record, and only then delete the checkpoints that it no longer names."""
+        files = [] if former is None else [former]
+        if self._folder is not None:
+            manifest = b"" if self.checkpoint is None else self.checkpoint.folder.manifest
+            state = _State(self._seed, self.ended, self.retried, manifest)
+            write_atomically(self._folder / STATE, msgspec.msgpack.encode(state), sync="folder", mode=0o600)
+            # This includes what a killed process has left.
+            files = list(self._folder.glob(f"*{PREFIX}*"))
+        for path in files:
+            if path != self.path:
+                path.unlink(missing_ok=True)
+
+
+def _make_folder(folder: Path) -> None:
+    if not folder.parent.exists():
+        _make_folder(folder.parent)
+    folder.mkdir(0o700, exist_ok=True)
+    sync_folder(folder.parent)
+
+
+def _delete(path: Path, owner: int) -> None:
+    if os.getpid() == owner:
+        path.unlink(missing_ok=True)

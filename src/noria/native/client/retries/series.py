@@ -1,0 +1,127 @@
+"""The attempts of one call. Each is an ordinary paid unit."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from noria.market.requester.units import Part, WorkUnit
+from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
+from noria.native.client.result import NativeResult
+from noria.native.client.retries.record import AttemptRecord
+from noria.native.outputs import is_checkpoint, split_output
+from noria.primitives.errors import InvalidOption
+from noria.work.files.manifest import Folder
+from noria.work.files.source import FolderSource
+from noria.work.guest.container import parse_raised
+from noria.work.guest.decoder import MalformedValue
+from noria.work.results.decode import has_exited, has_raised
+from noria.work.units.receipts import Status
+
+if TYPE_CHECKING:
+    from noria.native.client.future import NativeFuture
+    from noria.native.client.local import LocalJob
+    from noria.native.client.thread import NativeJobThread
+
+
+@dataclass(slots=True, eq=False)
+class AttemptSeries:
+    """Orders a call's attempts, which differ only in their nonces and checkpoints.
+
+    Attributes
+    ----------
+    call, payload, folder
+        The header, the rest of the input, and the user's files.
+    kind, label, is_next
+        See `WorkUnit`.
+    is_stuck
+        Whether the last attempt has reached its time limit without a new checkpoint.
+    """
+
+    job: NativeJobThread | LocalJob
+    record: AttemptRecord
+    retries: int
+    call: Call
+    payload: tuple[Part, ...]
+    folder: FolderSource | None
+    kind: Hashable
+    label: str
+    is_next: bool = False
+    is_stuck: bool = False
+
+    def order(self, future: NativeFuture[Any], *, is_bounded: bool = True) -> None:
+        """Queue the next attempt. See `JobThread.add`."""
+        call = msgspec.structs.replace(self.call, nonce=self.record.nonce)
+        unit = WorkUnit(
+            PROGRAM,
+            (Part(pack_header(call), None), *self.payload),
+            call.fuel_limit,
+            on_result=future.receive,
+            on_error=future.fail,
+            on_start=future.begin,
+            kind=self.kind,
+            is_next=self.is_next,
+            label=self.label,
+            folder=self._files(),
+        )
+        future.series = self
+        future.record = self.record
+        future.canceller = self.job.stop_unit
+        future.unit = unit
+        self.job.add(unit, future, is_bounded=is_bounded)
+
+    def has_failed(self, result: NativeResult) -> bool:
+        """Return whether an attempt has raised, crashed or reached a limit."""
+        if result.status != Status.OK:
+            return True
+        return not self.call.command and has_raised(result.output[4:32])
+
+    def note_failure(self, result: NativeResult) -> bool:
+        """Record a failed attempt with its checkpoint, and return whether another is due.
+
+        Raises
+        ------
+        OSError, ChunkUnavailable
+            If this machine cannot store them.
+        """
+        checkpoint = self._new_checkpoint(result)
+        self.is_stuck = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
+        is_due = self.record.retried < self.retries and not self.is_stuck and _may_pass(result)
+        self.record.note_failure(checkpoint, is_final=not is_due)
+        return is_due
+
+    def _new_checkpoint(self, result: NativeResult) -> FolderSource | None:
+        returned = result.files
+        if returned is None or not is_checkpoint(returned.folder, self.call):
+            return None
+        given = self._files()
+        return None if given is not None and returned.folder.entries[0] in given.folder.entries else returned
+
+    def _files(self) -> FolderSource | None:
+        """Return the user's files, in which the latest checkpoint replaces a file of its name."""
+        own = self.folder if self.folder is not None and self.folder.folder.entries else None
+        name = self.call.checkpoint
+        if name and own is not None and any(each.path.startswith(f"{name}/") for each in own.folder.entries):
+            raise InvalidOption("checkpoint", f"is {name!r}, a folder among the call's files: rename one")
+        checkpoint = self.record.checkpoint
+        if checkpoint is None or not is_checkpoint(checkpoint.folder, self.call):
+            return own
+        if own is None:
+            return checkpoint
+        others = [each for each in own.folder.entries if each.path != name]
+        folder = Folder([*others, *checkpoint.folder.entries], bytes_max=FOLDER_BYTES_MAX)
+        return FolderSource(folder, {**own.places, **checkpoint.places})
+
+
+def _may_pass(result: NativeResult) -> bool:
+    """Return whether another attempt could succeed. One whose result cannot travel would end alike."""
+    if result.status != Status.OK:
+        return result.status != Status.OUTPUT_LIMIT
+    stdout = split_output(result.output)[0]
+    try:
+        return parse_raised(stdout[9:]).kind != "noria:UnencodableValue" and not has_exited(stdout)
+    except MalformedValue:
+        return False
