@@ -1,0 +1,1 @@
+"""``resume=``: a script that runs again reuses its finished calls."""
