@@ -774,6 +774,14 @@ class Outcome:
         """Fuel used; the whole limit with status 2."""
 
 @final
+class LogTail:
+    """The last ``capacity`` bytes of one running unit's log, also beyond 64 KiB."""
+
+    def __new__(cls, capacity: int) -> LogTail: ...
+    def take(self) -> tuple[int, bytes]:
+        """Remove the unread bytes, and return their offset in the log and the bytes. Any thread may call this."""
+
+@final
 class Program:
     """A program that is ready to run; every run has a fresh instance. May be used by many threads at once."""
 
@@ -793,6 +801,8 @@ class Program:
         on_output: Callable[[int, bytes, int], object] | None = None,
         folder: bytes | None = None,
         read_chunk: Callable[[bytes], bytes] | None = None,
+        *,
+        tail: LogTail | None = None,
     ) -> Outcome:
         """Run one unit with the GIL released. May raise `MachineFailure`.
 
@@ -804,6 +814,8 @@ class Program:
         ``folder`` is a manifest, and ``read_chunk`` returns its chunks by blob id, under the same rules for threads and
         exceptions. The output then includes the changed files. A wrong chunk is a `MachineFailure`. An invalid
         manifest is a `ValueError`, and so is a folder with ``job_key`` or ``on_output``.
+
+        A new ``tail`` receives the log while the unit runs. With ``job_key``, it is a `ValueError`.
         """
     def clean_up(self) -> None:
         """Restore the pages of the last unit and prepare the next instance. Call it after sending the answer.

@@ -37,6 +37,23 @@ impl Outcome {
     }
 }
 
+/// The newest bytes of a running unit's log.
+#[pyclass(frozen, module = "noria._core")]
+struct LogTail(Arc<noria_sandbox::wasi::LogTail>);
+
+#[pymethods]
+impl LogTail {
+    #[new]
+    fn new(capacity: usize) -> Self {
+        Self(Arc::new(noria_sandbox::wasi::LogTail::new(capacity)))
+    }
+
+    fn take<'py>(&self, py: Python<'py>) -> (u64, Bound<'py, PyBytes>) {
+        let (offset, bytes) = self.0.take();
+        (offset, convert::bytes(py, bytes))
+    }
+}
+
 /// A program that is ready to run.
 #[pyclass(frozen, module = "noria._core")]
 struct Program(noria_sandbox::Program);
@@ -57,7 +74,7 @@ impl Program {
         Self(self.0.with_prompts(cache.0.of(requester)))
     }
 
-    #[pyo3(signature = (input, fuel_limit, job_key = None, on_output = None, folder = None, read_chunk = None))]
+    #[pyo3(signature = (input, fuel_limit, job_key = None, on_output = None, folder = None, read_chunk = None, *, tail = None))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments of a Python function")]
     fn run(
         &self,
@@ -68,18 +85,24 @@ impl Program {
         on_output: Option<Py<PyAny>>,
         folder: Option<PyBackedBytes>,
         read_chunk: Option<Py<PyAny>>,
+        tail: Option<&LogTail>,
     ) -> PyResult<Outcome> {
+        if tail.is_some() && job_key.is_some() {
+            return Err(PyValueError::new_err("a sealed unit has no live log; omit `tail`"));
+        }
         if folder.is_some() && (job_key.is_some() || on_output.is_some()) {
             return Err(PyValueError::new_err(
                 "a unit with `folder` is neither sealed nor streamed; omit `job_key` and `on_output`, or seal the folder",
             ));
         }
         let key = job_key.map(enclave::job_key).transpose()?;
+        let tailed = tail.map(|tail| Self(self.0.with_tail(tail.0.clone())));
+        let unsealed = tailed.as_ref().unwrap_or(self);
         let outcome = py.detach(|| {
             if let Some(manifest) = &folder {
-                return self.run_in_folder(Arc::from(&*input), fuel_limit, manifest, read_chunk);
+                return unsealed.run_in_folder(Arc::from(&*input), fuel_limit, manifest, read_chunk);
             }
-            let Some(key) = &key else { return self.run_unsealed(Arc::from(&*input), fuel_limit, on_output) };
+            let Some(key) = &key else { return unsealed.run_unsealed(Arc::from(&*input), fuel_limit, on_output) };
             let sealed = SealedUnit::parse(self.0.id(), input.to_vec(), fuel_limit).map_err(errors::seal)?;
             OpenUnit::new(key, sealed)
                 .map_err(errors::seal)?
@@ -359,6 +382,7 @@ fn take_snapshot<'py>(
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("INSTRUMENTER_VERSION", INSTRUMENTER_VERSION)?;
     module.add("FUEL_MAX", FUEL_MAX)?;
+    module.add_class::<LogTail>()?;
     module.add_class::<Outcome>()?;
     module.add_class::<Program>()?;
     module.add_class::<Sandbox>()?;

@@ -20,7 +20,7 @@ use crate::progress::{Progress, Stage};
 use crate::prompts::Prompts;
 use crate::unit::{Outcome, Status, Unit, folder_program, program_id};
 use crate::wasi::folder::Kept;
-use crate::wasi::{Files, Folder, Function};
+use crate::wasi::{Files, Folder, Function, LogTail};
 
 /// An engine with its cache of compiled code.
 ///
@@ -326,6 +326,18 @@ impl Program {
         if let Some(weights) = &mut files.weights {
             weights.prompts = Some(prompts);
         }
+        self.with_files(files)
+    }
+
+    /// The same program, for one unit whose log also goes to `tail`. This does not change the outcome.
+    #[must_use]
+    pub fn with_tail(&self, tail: Arc<LogTail>) -> Self {
+        let mut files = Files::clone(&self.files);
+        files.tail = Some(tail);
+        self.with_files(files)
+    }
+
+    fn with_files(&self, files: Files) -> Self {
         Self { id: self.id, compiled: self.compiled.clone(), files: Arc::new(files), image: self.image.clone() }
     }
 

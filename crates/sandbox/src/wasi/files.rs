@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::errno::Errno;
+use super::tail::LogTail;
 use crate::weights::Weights;
 
 /// Maximum length of a path, in bytes.
@@ -31,6 +32,8 @@ pub struct Files {
     nodes: Vec<Node>,
     /// The one file that has no path: only `noria.model_step` reads it.
     pub(crate) weights: Option<Weights>,
+    /// Receives a copy of stderr. The program cannot see it.
+    pub(crate) tail: Option<Arc<LogTail>>,
 }
 
 /// An error while building a file system.
@@ -49,7 +52,7 @@ pub enum FilesError {
 
 impl Default for Files {
     fn default() -> Self {
-        Self { nodes: vec![Node::Directory { parent: ROOT, entries: BTreeMap::new() }], weights: None }
+        Self { nodes: vec![Node::Directory { parent: ROOT, entries: BTreeMap::new() }], weights: None, tail: None }
     }
 }
 

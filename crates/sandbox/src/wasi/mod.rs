@@ -34,6 +34,7 @@ pub mod price;
 
 mod paths;
 mod streams;
+mod tail;
 
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ use folder::{Call, Handle, Mount};
 pub use functions::{Function, HOST_PARAMETERS_MAX, Type};
 pub use memory::GuestMemory;
 pub use price::Meter;
+pub use tail::LogTail;
 
 /// The arguments of every program: its name.
 pub const ARGUMENTS: &[&str] = &["noria"];
@@ -104,6 +106,8 @@ pub struct Host {
     descriptors: Descriptors,
     output: Vec<u8>,
     log: Vec<u8>,
+    /// The length that the log would have without its limit.
+    logged_bytes: u64,
     random: blake3::OutputReader,
     kernel: Kernel,
 }
@@ -119,6 +123,7 @@ impl Host {
             descriptors: Descriptors::new(),
             output: Vec::new(),
             log: Vec::new(),
+            logged_bytes: 0,
             random: blake3::Hasher::new_keyed(&seed.0).finalize_xof(),
             kernel: Kernel::Vector,
         }

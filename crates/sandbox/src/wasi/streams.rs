@@ -127,6 +127,10 @@ impl Host {
                 self.output.reserve_exact(capacity - self.output.len());
                 self.output.extend_from_slice(bytes);
             } else {
+                self.logged_bytes += u64::from(length);
+                if let Some(tail) = &self.files.tail {
+                    tail.write(bytes, self.logged_bytes);
+                }
                 let kept = bytes.len().min(LOG_MAX - self.log.len());
                 self.log.extend_from_slice(&bytes[..kept]);
             }
