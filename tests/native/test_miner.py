@@ -79,8 +79,9 @@ class World:
     def has_command(self, name):
         return name == "true"
 
-    def start(self, owner, call, payload, folder, spool):
+    def start(self, owner, call, payload, folder, spool, on_log):
         self.runs.append(FakeRun(call, bytes(payload), spool))
+        self.runs[-1].on_log = on_log
         return self.runs[-1]
 
     def release(self, owner):

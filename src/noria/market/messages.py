@@ -1,9 +1,9 @@
 """Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
 The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
-`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream` and `Follow`; each docstring names the
-response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello` signed by
-the job's session key authorises the sending peer until another peer sends a valid `Hello`.
+`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream`, `Follow` and `Tail`; each docstring names
+the response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello`
+signed by the job's session key authorises the sending peer until another peer sends a valid `Hello`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -39,6 +39,8 @@ INLINE_BYTES_MAX: Final = 256 << 10
 PARTS_MAX: Final = 16
 """Most parts per input."""
 LOG_BYTES_MAX: Final = 64 << 10
+TAILED_BYTES_MAX: Final = 1 << 20
+"""Most bytes of logs in one `Tailed`. Its units get equal shares."""
 REASON_CHARACTERS_MAX: Final = 500
 PARTIAL_BYTES_MAX: Final = 8 << 10
 """Most streamed output of one unit that the requester has not confirmed."""
@@ -64,7 +66,7 @@ NATIVE_PROGRAM: Final = program_id(b"noria/native/1")
 NATIVE_FUEL_MAX: Final = 72 * 10**15
 """Highest fuel limit of a native unit: 2,000 core hours, which one batch can still hold."""
 NOT_MEMBER: Final = "not-member"
-"""The name of a refusal if the miner runs no native code for this account."""
+"""The name of a refusal if the miner runs no native code for this account, or sends it no live logs."""
 KEY_MISSING: Final = "key-missing"
 """The reason of a refusal or failure if the enclave lacks the job key. Send the key and order again."""
 FOLDER_MISSING: Final = "folder-missing"
@@ -240,10 +242,18 @@ class Partial(Message, frozen=True):
 
 
 class Position(Message, frozen=True):
-    """The requester has the first `offset` bytes of a streamed unit's output."""
+    """The requester has the first `offset` bytes of a streamed unit's output, or of a unit's log."""
 
     number: Count
     offset: Count
+
+
+class LogPiece(Message, frozen=True):
+    """A unit's log from byte `offset`. An offset beyond the requested position marks a gap."""
+
+    number: Count
+    offset: Count
+    data: Annotated[bytes, Meta(max_length=LOG_BYTES_MAX)]
 
 
 # ---------------------------------------------------------------- requests
@@ -394,6 +404,14 @@ class Follow(Collect, frozen=True, tag="follow"):
     """A `Collect` that also fetches and confirms streamed output. The response is `Followed`."""
 
     received: Annotated[list[Position], Meta(max_length=UNITS_MAX)] = msgspec.field(default_factory=list)
+
+
+class Tail(Message, frozen=True, tag="tail"):
+    """Request new bytes of the logs of unacknowledged units. Only members may. The response is `Tailed`."""
+
+    job: Count
+    k: Count
+    positions: Annotated[list[Position], Meta(max_length=UNITS_MAX)]
 
 
 # ---------------------------------------------------------------- responses
@@ -594,8 +612,26 @@ class Followed(Message, frozen=True, tag="followed"):
     partials: Annotated[list[Partial], Meta(max_length=UNITS_MAX)]
 
 
+class Tailed(Message, frozen=True, tag="tailed"):
+    """The newest bytes of each requested log that has grown. No receipt covers them."""
+
+    pieces: Annotated[list[LogPiece], Meta(max_length=UNITS_MAX)]
+
+
 WorkRequest: TypeAlias = (
-    Ask | Attest | Hello | Put | Order | Collect | Read | Models | Stream | Follow | Native | AskEnclave
+    Ask
+    | Attest
+    | Hello
+    | Put
+    | Order
+    | Collect
+    | Read
+    | Models
+    | Stream
+    | Follow
+    | Native
+    | AskEnclave
+    | Tail
 )
 WorkAnswer: TypeAlias = (
     Quote
@@ -609,6 +645,7 @@ WorkAnswer: TypeAlias = (
     | Followed
     | NativeOffer
     | EnclaveOffer
+    | Tailed
 )
 
 _ENCODER: Final = msgspec.msgpack.Encoder()

@@ -28,6 +28,7 @@ from noria.native.programs import add_programs
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
+from noria.work.units.logs import OnLog
 from noria.work.units.receipts import Status
 
 IDLE_SECONDS: Final = 60
@@ -124,6 +125,7 @@ class _Order:
     payload: memoryview
     folder: FolderSource | None
     spool: Path
+    on_log: OnLog | None
 
 
 @dataclass(eq=False, slots=True)
@@ -185,7 +187,13 @@ class Machine:
         return self._view.has_command(name)
 
     def start(
-        self, owner: Hashable, call: Call, payload: memoryview, folder: FolderSource | None, spool: Path
+        self,
+        owner: Hashable,
+        call: Call,
+        payload: memoryview,
+        folder: FolderSource | None,
+        spool: Path,
+        on_log: OnLog | None = None,
     ) -> Run:
         """Start a call, and return at once. Only calls of one `owner` share a jail.
 
@@ -208,7 +216,7 @@ class Machine:
                 self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
                 thread.start()
             lane.run = run
-            lane.orders.put(_Order(run, call, rest, folder, spool))
+            lane.orders.put(_Order(run, call, rest, folder, spool, on_log))
             # An idle jail keeps its memory, so it must fit beside the running ones.
             for idle in [lane for lane in self._lanes if lane.run is None]:
                 if (
@@ -328,7 +336,7 @@ class Machine:
             name = call.command[0][:100]
             raise MachineFailure(f"this machine has no command {name!r}: install it, or use --native-path")
         self._lay_out(lane, jail, order)
-        exchange = Exchange(jail, call)
+        exchange = Exchange(jail, call, order.on_log)
 
         def tick() -> None:
             order.run.check()

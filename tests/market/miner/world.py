@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -93,6 +93,7 @@ class Miner:
     domain: Domain = DOMAIN
     market: MarketChain | None = None
     start_native: Callable[[Miner], AbstractAsyncContextManager[NativeHost]] | None = None
+    gets_logs: Callable[[bytes], Awaitable[bool]] | None = None
     commit_seconds: int | None = None
     """By default a group's interval on the real contracts, and none on a `FakeChain`."""
     service: MinerService = field(init=False)
@@ -133,6 +134,7 @@ class Miner:
             enclave=self.enclave,
             pause=Pause(self.folder) if self.can_pause else None,
             native=native,
+            gets_logs=self.gets_logs,
         )
         self.service = MinerService(context, self.transport, PROTOCOL, roots_in_window=self.roots_in_window)
         await self.service.start()

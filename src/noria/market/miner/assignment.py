@@ -47,6 +47,7 @@ from noria.market.miner.units import (
 )
 from noria.primitives.types import Hash32, Signature
 from noria.work.units.ids import BlobId
+from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
 
 WINDOW: Final = 512
@@ -97,6 +98,8 @@ class Assignment:
         Wei paid and credit earned in fuel, also in blocks that are not final.
     spent_seconds
         Worker time used, for fair scheduling.
+    logs
+        The live logs of started units, until they fail or their results are acknowledged.
     stale_outputs
         Large outputs that are no longer needed. The caller drops them from the store.
     generation
@@ -135,6 +138,7 @@ class Assignment:
         self.units: dict[int, OrderedUnit] = {}
         self.results: dict[int, UnacknowledgedResult] = {}
         self.failures: dict[int, Failure] = {}
+        self.logs: dict[int, LogBuffer] = {}
         self.running = 0
         self.durable_earned = record.earned
         self.stale_outputs: list[BlobId] = []
@@ -436,6 +440,7 @@ class Assignment:
             self.failures.pop(number, None)
             pending = self.results.pop(number, None)
             if pending is not None:
+                self.logs.pop(number, None)
                 self._unacknowledged_bytes -= pending.size
                 if pending.result.output is None:
                     self.stale_outputs.append(BlobId(Hash32(pending.result.output_id)))
@@ -443,6 +448,7 @@ class Assignment:
         return indices
 
     def _drop(self, unit: OrderedUnit, reason: str, message: str) -> None:
+        self.logs.pop(unit.number, None)
         if unit.finished is not None:
             self._discard_output(unit.finished)
         if (shortened := self.streams.shorten(unit)) is not None:

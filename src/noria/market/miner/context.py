@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from noria.bindings.access import ChainAccess
@@ -19,6 +19,7 @@ from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.terms import MarketChain
 from noria.market.miner.units import ReceiptSigner
+from noria.primitives.types import Address
 from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
 
@@ -51,6 +52,8 @@ class MinerContext:
         Stops new work after a conviction or a failed self-check.
     native
         Runs the calls of native jobs, if the owner consents and the jail works.
+    gets_logs
+        Says whether a requester may read the logs of running sandbox units. Without it, none may.
     """
 
     access: ChainAccess
@@ -70,6 +73,7 @@ class MinerContext:
     models: ModelOffers | None = None
     pause: Pause | None = None
     native: NativeHost | None = None
+    gets_logs: Callable[[Address], Awaitable[bool]] | None = None
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:
         """Return the store for an assignment's inputs and folders."""

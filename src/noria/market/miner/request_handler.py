@@ -42,6 +42,7 @@ from noria.market.messages import (
     Refused,
     Stored,
     Stream,
+    Tail,
     Unit,
     Welcome,
     WorkAnswer,
@@ -59,6 +60,7 @@ from noria.market.miner.native import NativeHost, NativeOrder, is_native
 from noria.market.miner.storage import journal_records
 from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.journal import MinerJournalError
+from noria.market.miner.tails import Tails
 from noria.market.miner.terms import agreement_hash
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
@@ -107,6 +109,7 @@ class WorkRequestHandler:
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
+        self._tails = Tails(context)
         self._stopped = False
         self.ask_price: int | None = None
 
@@ -158,6 +161,9 @@ class WorkRequestHandler:
                     answer = active.assignment.collected(empty=not is_latest)
                 case Read():
                     answer = await self._read(message, self._authorised(request.peer, message))
+                case Tail():
+                    active = self._authorised(request.peer, message)
+                    answer = await self._tails.answer(message, active.assignment)
         except ChainAccessError as error:
             raise Declined("busy", f"this miner cannot read the chain: {error}") from None
         except MinerJournalError:
@@ -221,7 +227,7 @@ class WorkRequestHandler:
             queued=self._assignments.scheduler.queued,
         )
 
-    def _authorised(self, peer: PeerId, message: Put | Order | Collect | Read) -> ActiveAssignment:
+    def _authorised(self, peer: PeerId, message: Put | Order | Collect | Read | Tail) -> ActiveAssignment:
         job = message.job
         k = message.k
         active = self._assignments.at(job, k)

@@ -34,6 +34,7 @@ from noria.work.blobs.errors import BlobStoreError
 from noria.work.files.source import ChunkUnavailable
 from noria.work.pool.enclave_pool import EnclaveRefused
 from noria.work.units.ids import ProgramId, blob_id
+from noria.work.units.logs import LogBuffer
 from noria.work.workers import (
     InputTooLarge,
     InvalidProgram,
@@ -373,13 +374,23 @@ class UnitScheduler:
 
         job = None if unit.assignment.keys is None else unit.assignment.record.job
         on_output = None
+        on_log = None
         if unit.stream is not None:
             unit.stream.input = blob_id(data)
             unit.stream.input_bytes = len(data)
             on_output = partial(self._on_output, unit)
+        elif job is None:
+            on_log = unit.assignment.logs.setdefault(unit.number, LogBuffer()).write
         folder = None if unit.folder is None else unit.folder.source
         future: UnitFuture[FinishedUnit] = UnitFuture(
-            source, data, unit.fuel_limit, to_finished, job=job, on_output=on_output, folder=folder
+            source,
+            data,
+            unit.fuel_limit,
+            to_finished,
+            job=job,
+            on_output=on_output,
+            on_log=on_log,
+            folder=folder,
         )
         if self.models is not None and unit in self._model_units:
             future.reuse = self.models.reuse(unit.assignment.job.requester, source.id, data)

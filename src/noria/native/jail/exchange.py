@@ -24,6 +24,7 @@ from noria.work.files.manifest import (
     InvalidFolder,
 )
 from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.logs import OnLog
 from noria.work.units.receipts import Status
 
 COPY_SECONDS: Final = 1800
@@ -46,9 +47,11 @@ class LimitReached(Error):
 class Exchange:
     """One call in a jail. Its attributes also hold if a limit ends it early."""
 
-    def __init__(self, jail: Jail, call: Call) -> None:
+    def __init__(self, jail: Jail, call: Call, on_log: OnLog | None = None) -> None:
         self._jail = jail
         self._call = call
+        self._on_log = on_log
+        self._logged_bytes = 0
         self._since = self._checked = time.monotonic()
         self.is_running = False
         self.milliseconds = 0
@@ -87,6 +90,9 @@ class Exchange:
         while (frame := self._receive(worker.STDOUT, worker.LOG, worker.ENDED))[0] != worker.ENDED:
             if frame[0] == worker.LOG:
                 self.log = worker.clip(self.log + frame[1])
+                if self._on_log is not None:
+                    self._on_log(self._logged_bytes, frame[1])
+                self._logged_bytes += len(frame[1])
             elif len(stdout) + len(frame[1]) > STDOUT_BYTES_MAX:
                 raise LimitReached(Status.OUTPUT_LIMIT, f"its output exceeded {STDOUT_BYTES_MAX >> 20} MiB")
             else:

@@ -27,6 +27,7 @@ from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
 from noria.work.units.ids import BlobId, UnitId, blob_id
+from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
 
 ORPHAN_SECONDS: Final = 60.0
@@ -44,6 +45,7 @@ class Running:
     orders: list[CallOrder] = field(default_factory=list)
     run: Run | None = None
     is_stopped: bool = False
+    log: LogBuffer = field(default_factory=LogBuffer)
 
 
 @dataclass(slots=True, eq=False)
@@ -203,6 +205,7 @@ class Runs:
             self._tasks.spawn(self._run(key, running, unit))
         running.assignment = record.id
         running.orders.append(order)
+        unit.assignment.logs[unit.number] = running.log
 
     def kill(self, key: Key, reason: str) -> None:
         """End a call at no cost. Its cores stay reserved until the jail is dead."""
@@ -265,7 +268,7 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         log("native_call_started", requester=f"0x{key[0].hex()}", runs=what, cores=call.cores)
         folder = None if unit.folder is None else unit.folder.source
-        running.run = self._machine.start(record.id, call, payload, folder, spool)
+        running.run = self._machine.start(record.id, call, payload, folder, spool, running.log.write)
         del pieces, payload
         outcome = asyncio.wrap_future(running.run)
         await asyncio.wait([outcome])

@@ -11,6 +11,7 @@ import structlog
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.views import read_rules
+from noria.bindings.members import is_member
 from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain
 from noria.chain.consensus_chain import ConsensusChain
@@ -19,6 +20,7 @@ from noria.consensus.parameters import weight_rules
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.chain import ExecutionChain
 from noria.execution.spec.forks import SCIENCE
+from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.market.miner.context import MinerContext
@@ -155,6 +157,7 @@ async def start_market(
         models=models,
         pause=Pause(folder.path),
         native=native,
+        gets_logs=partial(gets_logs, node),
     )
     service = MinerService(
         context,
@@ -168,6 +171,16 @@ async def start_market(
     refunds = RefundDuty(access, sender, market_rules)
     node.spawn_signer("market-duties", follow_blocks(chain, journal, key.address), refunds.run())
     return service
+
+
+async def gets_logs(node: FullNode, account: Address) -> bool:
+    """Return whether the miner trusts a requester with the logs of unpaid units."""
+    if node.spec.extra_data in LOCAL_KINDS:
+        # Anybody can take a local network's money from its development accounts.
+        return True
+    if node.config.native_for:
+        return account in map(parse_address, node.config.native_for)
+    return await is_member(node.access, account)
 
 
 def job_weight_rules(execution: ExecutionChain, opened_block: int) -> WeightRules:

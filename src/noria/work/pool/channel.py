@@ -18,7 +18,7 @@ RUN: Final = 1
 parts: program id, path of the module, input. For a sealed unit, a worker process gets the job key after the
 program id, and an enclave gets the job's number instead of the path. A worker process also accepts a zero
 byte and a marshalled tuple after the path: the folder of blobs, the module or no bytes, and the requester and
-size of the prompt cache or None. It accepts the flags `STREAMS` and `HAS_FOLDER` in ``status``."""
+size of the prompt cache or None. It accepts the flags below in ``status``."""
 PROGRESS: Final = 2
 """Worker: a program is being loaded. ``number`` of ``other`` functions are compiled; parts: stage."""
 RUNNING: Final = 3
@@ -53,11 +53,15 @@ FOLDER: Final = 16
 """Pool: keep this folder for the following units. Parts: manifest, places of the chunks. It has no reply."""
 NO_CHUNK: Final = 17
 """Worker: a chunk of the folder cannot be read. Parts: chunk id, reason."""
+LOG: Final = 18
+"""Worker: the running unit's log from offset ``other``, which may leave a gap. Parts: the bytes."""
 
 STREAMS: Final = 1
 """The unit sends `OUTPUT` while it runs."""
 HAS_FOLDER: Final = 2
 """The unit runs in the latest `FOLDER`."""
+LOGS: Final = 4
+"""The unit sends `LOG` while it runs. It is neither sealed nor streamed."""
 
 PART_BYTES_MAX: Final = 256 << 20
 """Maximum size of one part of a message, such as a unit's input."""

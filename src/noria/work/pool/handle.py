@@ -26,6 +26,7 @@ from noria.work.pool import channel
 from noria.work.pool.channel import Channel, ChannelClosed, Frame, MalformedFrame
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.ids import BlobId, ProgramId
+from noria.work.units.logs import OnLog
 from noria.work.units.receipts import InvalidReceipt, Status, status_of
 from noria.work.units.sealing import JobKey
 
@@ -157,6 +158,7 @@ class UnitOrder(Protocol):
     job: int | None
     job_key: JobKey | None
     on_output: OnOutput | None
+    on_log: OnLog | None
     reuse: PromptReuse | None
     streamed_bytes: int
     is_stopping: bool
@@ -286,6 +288,7 @@ class WorkerProcess:
             path += b"\0" + marshal.dumps((str(program.blobs.absolute()), program.module, cache))
         first = program.id + (unit.job_key.secret if unit.job_key else b"")
         flags = channel.STREAMS * (unit.on_output is not None) | channel.HAS_FOLDER * (source is not None)
+        flags |= channel.LOGS * (unit.on_log is not None)
         request = Frame(
             channel.RUN,
             flags,
@@ -316,6 +319,8 @@ class WorkerProcess:
                     if time.monotonic() > deadline:
                         raise TimeoutError
                     _pass_on(unit, answer)
+                elif answer.kind == channel.LOG and unit.on_log is not None:
+                    unit.on_log(answer.other, answer.first)
                 elif answer.kind == channel.NO_CHUNK and source is not None:
                     chunk = BlobId(Hash32(answer.first))
                     file, _ = source.places.get(chunk, (None, 0))

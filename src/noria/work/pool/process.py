@@ -18,12 +18,14 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from typing import Final
 
 from noria import _core
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Channel, ChannelClosed, Frame
+from noria.work.pool.log_sender import LogSender
 
 PROGRAMS_KEPT: Final = 16
 """The number of loaded programs to keep. The least recently used is evicted first."""
@@ -102,6 +104,11 @@ class Worker:
         self.places: dict[bytes, tuple[bytes, int, int]] = {}
         self.limit_memory()
 
+    @cached_property
+    def log_sender(self) -> LogSender:
+        """The sender of live logs, whose thread starts at first use."""
+        return LogSender(self.channel)
+
     def limit_memory(self) -> None:
         """Allow a unit's memory, the prompt cache and a context, whose buffers grow by quarters."""
         _limit_memory(self.memory_bytes + self.prompt_bytes + self.context_bytes * 5 // 4)
@@ -159,7 +166,12 @@ class Worker:
         reused = self.reused_tokens()
         on_output = self.send_output if request.status & messages.STREAMS else None
         files = (self.manifest, self.read_chunk) if request.status & messages.HAS_FOLDER else ()
-        outcome = program.run(request.third, request.number, job_key, on_output, *files)
+        tail = self.log_sender.begin() if request.status & messages.LOGS else None
+        try:
+            outcome = program.run(request.third, request.number, job_key, on_output, *files, tail=tail)
+        finally:
+            if tail is not None:
+                self.log_sender.end()
         seconds = time.perf_counter() - begin
         self.used = program
         reused = self.reused_tokens() - reused

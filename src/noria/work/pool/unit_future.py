@@ -12,6 +12,7 @@ from noria.work.files.source import FolderSource
 from noria.work.pool.handle import OnOutput, Outcome, ProgramSource, Worker
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.ids import BlobId, UnitId, blob_id, unit_id
+from noria.work.units.logs import OnLog
 from noria.work.units.receipts import Status
 from noria.work.units.sealing import JobKey
 
@@ -72,6 +73,9 @@ class UnitFuture(Future[T], Generic[T]):
     on_output
         For a `WorkerPool`: a pool thread calls it once for each part of the output, in order, while the unit
         runs. The parts may end before the output does. An exception in it stops and fails the unit.
+    on_log
+        For a `WorkerPool`: a pool thread calls it with the newest bytes of the log, a few times a second. A
+        short unit's log may come only with its outcome. It excludes `job`, `job_key` and `on_output`.
     folder
         For a `WorkerPool`: the unit's files. The outcome's output then includes the changed files; see
         `noria.work.files.output`. It excludes `job`, `job_key` and `on_output`.
@@ -94,11 +98,14 @@ class UnitFuture(Future[T], Generic[T]):
         job: int | None = None,
         job_key: JobKey | None = None,
         on_output: OnOutput | None = None,
+        on_log: OnLog | None = None,
         folder: FolderSource | None = None,
         reuse: PromptReuse | None = None,
     ) -> None:
         if folder is not None and (job, job_key, on_output) != (None, None, None):
             raise ValueError("a unit with a folder can be neither sealed nor streamed")
+        if on_log is not None and (job, job_key, on_output) != (None, None, None):
+            raise ValueError("a sealed or streamed unit has no live log")
         super().__init__()
         self.program = program
         self.input = input
@@ -107,6 +114,7 @@ class UnitFuture(Future[T], Generic[T]):
         self.job = job
         self.job_key = job_key
         self.on_output = on_output
+        self.on_log = on_log
         self.reuse = reuse
         self.streamed_bytes = 0
         self.record: UnitRecord | None = None
@@ -168,6 +176,7 @@ class UnitFuture(Future[T], Generic[T]):
         )
         self.input = b""
         self.on_output = None
+        self.on_log = None
         self.folder = None
         try:
             result = conclude(outcome)
