@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
 from noria.primitives.errors import Error
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32, Wei
 
 
@@ -222,6 +223,15 @@ class TrailingAccess(Protocol):
     @property
     def confirmation_seconds(self) -> int:
         """The usual time for that many blocks."""
+        ...
+
+
+@runtime_checkable
+class UnlockingAccess(Protocol):
+    """A user's view, which knows the lingering jobs that lock an account's money."""
+
+    async def free_locked(self, key: PrivateKey, needed: int) -> None:
+        """Close these jobs and wait for their refunds, if the account has less than `needed` wei."""
         ...
 
 

@@ -21,6 +21,7 @@ from noria.bindings.access import (
     TrailingAccess,
     TransactionRefused,
     TransactionResult,
+    UnlockingAccess,
 )
 from noria.bindings.transactions import bumped, needed_tip, sign_transaction, with_margin
 from noria.primitives.addresses import checksum_address
@@ -29,7 +30,7 @@ from noria.primitives.backoff import Backoff
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.primitives.lazy_log import LazyLogger
-from noria.primitives.types import NOR, Address, Hash32
+from noria.primitives.types import NOR, Address, Hash32, Wei
 
 SEND_SECONDS: Final = 180.0
 """Default timeout of `send_call`."""
@@ -47,6 +48,8 @@ HEAD_SECONDS: Final = 2.0
 """Timeout of a single wait for the next block."""
 MAX_FEE_WEI: Final = NOR // 100
 """The most that a transaction pays for gas at a tip that a child's operator demands."""
+CLOSING_GAS_WEI: Final = NOR // 10
+"""What an account keeps for gas while one of its jobs lingers."""
 REPEATS_MAX: Final = 2
 """Most repetitions of a transaction with such a tip."""
 
@@ -57,6 +60,18 @@ _T = TypeVar("_T")
 def confirmation_wait_seconds(access: ChainAccess) -> int:
     """Return how long to wait until a view shows a block that exists; 0 for a node's own view."""
     return CONFIRMATION_FACTOR * access.confirmation_seconds if isinstance(access, TrailingAccess) else 0
+
+
+async def unlock(access: object, key: PrivateKey, value: int) -> None:
+    """Close the account's lingering jobs if a payment of `value` wei needs their money."""
+    if isinstance(access, UnlockingAccess):
+        await access.free_locked(key, value + CLOSING_GAS_WEI)
+
+
+async def balance_for(access: ChainAccess, key: PrivateKey, value: int) -> Wei:
+    """Return the account's balance after `unlock`."""
+    await unlock(access, key, value)
+    return await access.balance(key.address)
 
 
 class TransactionReverted(ChainAccessError):
@@ -187,6 +202,8 @@ class TransactionSender:
         TransactionOverdue
             If the time limit expires.
         """
+        if value:
+            await unlock(self._access, self._key, value)
         timeout_seconds = max(timeout_seconds, confirmation_wait_seconds(self._access))
         deadline = asyncio.get_running_loop().time() + timeout_seconds
         pending = await self._start(to, data, value, gas, deadline)

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from dataclasses import replace
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
 
@@ -99,6 +100,10 @@ class Executor(futures.Executor):
     patience
         Seconds without progress or a working miner after which waiting calls fail with `JobStalled`;
         ``math.inf`` waits for ever.
+    linger
+        Seconds for which the job stays open after `shutdown`, so that the next executor with the same terms
+        starts at once, **on the same miners**. 0 draws new miners and closes at once. The default is 600 in
+        terminals and notebooks on a local network or a group's, and else 0.
     fuel_limit
         Maximum fuel per call. By default a call gets what it needs, as far as the budget can pay.
     runtime
@@ -163,6 +168,7 @@ class Executor(futures.Executor):
         miners: int | Sequence[Address | str] | None = None,
         deadline: float | None = None,
         patience: float = PATIENCE_SECONDS,
+        linger: float | None = None,
         fuel_limit: int | None = None,
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
@@ -184,6 +190,7 @@ class Executor(futures.Executor):
         from noria.client.dispatch.network_backend import NetworkBackend
         from noria.client.job.settings import JobOptions, settings_of
         from noria.client.job.verified import VerifiedJob
+        from noria.client.linger.option import linger_of
 
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
@@ -222,6 +229,7 @@ class Executor(futures.Executor):
         )
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
+        settings = replace(settings, linger_seconds=linger_of(linger, settings))
         self.choice = settings.choice
         self._runtime = runtime
         self._max_workers = CALLS_AT_ONCE

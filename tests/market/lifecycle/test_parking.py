@@ -43,7 +43,7 @@ async def test_an_adopter_continues_the_receipts_and_the_row(world):
     parked = msgspec.json.decode(stored, type=ParkedJob)
     job = JobRunner(world.contract, world.transport, parked.configure(former.config), journal=world.journal)
     job.lifecycle.adopt(parked)
-    job.scheduler._numbers[0] = 1
+    job.scheduler.continue_after(0, 1)
     world.kind.job = job
     world.kind.running = asyncio.create_task(job.run())
     await world.settle(first + await world.call())

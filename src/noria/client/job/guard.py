@@ -1,4 +1,4 @@
-"""A small process that closes a job if the job's own process is killed.
+"""A small process that closes a job if the job's own process is killed, or once it has lingered.
 
 Before a deadline only the requester may close a job, and no call moves a deadline (protocol 5.2). Miners
 therefore cannot end a dead client's job, and a default deadline would end live ones. The guard waits for the
@@ -12,9 +12,10 @@ import logging
 import os
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +26,13 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.client.job.recovery import end_stored_job
 from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import open_requester_access
+from noria.client.providers.network_access import RequesterAccess, open_requester_access
+from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import SavedNetworkError, node_for
 from noria.client.wallet import Wallet
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import LIVE_STATES, JobJournal, JournalError
+from noria.market.requester.journal import LIVE_STATES, JobJournal, JournalError, StoredJob
 from noria.primitives.keys import PrivateKey
 
 GUARD_VARIABLE: Final = "NORIA_JOB_GUARD"
@@ -40,10 +42,11 @@ GRACE_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 10.0
 GIVE_UP_SECONDS: Final = 3_600.0
 
-# The guard imports Noria only if the client has died, so that waiting costs little memory.
+# The guard imports Noria only if it must close the job, so that waiting costs little memory.
 _START: Final = (
     "import sys; order = sys.stdin.buffer.read(); sys.path[:] = sys.argv[1:]; "
-    "from noria.client.job.guard import close_after_death; close_after_death(order)"
+    "from noria.client.linger.waiting import wait_while_lingering; lingered = wait_while_lingering(order); "
+    "from noria.client.job.guard import close_after_death; close_after_death(order, lingered)"
 )
 _PIPES: Final[set[int]] = set()
 """The writing ends of this process's pipes to its guards."""
@@ -57,28 +60,40 @@ class _Order(msgspec.Struct):
     wallet_key: bytes
     session_key: bytes
     journal: str
+    client: int
+    guard: int = 0
+
+
+@dataclass(slots=True)
+class Guard:
+    """A guard's process. If `stays` is set, it outlives the ``with`` block, because its job lingers."""
+
+    pid: int
+    stays: bool = False
 
 
 @contextmanager
-def guarded(wallet: Wallet, config: JobConfig, journal: JobJournal) -> Iterator[None]:
+def guarded(wallet: Wallet, config: JobConfig, journal: JobJournal) -> Iterator[Guard | None]:
     """Have a guard close the job if this process dies inside the block. Enter it before opening the job."""
+    guard = None
     with ExitStack() as stack:
         if os.environ.get(GUARD_VARIABLE) != "off":
-            order = _Order(wallet.key.secret, config.session_key.secret, str(journal.path))
+            order = _Order(wallet.key.secret, config.session_key.secret, str(journal.path), os.getpid())
             try:
-                stack.enter_context(_guard(msgspec.json.encode(order)))
+                guard = stack.enter_context(_guard(order))
             except OSError as error:
                 LOGGER.warning("the job has no guard, so it stays open if this process is killed: %s", error)
-        yield
+        yield guard
 
 
 @contextmanager
-def _guard(order: bytes) -> Iterator[None]:
+def _guard(order: _Order) -> Iterator[Guard]:
     root = Path(noria.__file__).resolve().parent.parent
     owner = os.getpid()
     reading, writing = os.pipe()
     _PIPES.add(writing)
     process = None
+    guard = Guard(0)
     try:
         with os.fdopen(reading, "rb") as source:
             process = subprocess.Popen(
@@ -89,15 +104,26 @@ def _guard(order: bytes) -> Iterator[None]:
                 # Signals to the client's terminal or process group must not reach the guard.
                 start_new_session=True,
             )
-            os.write(writing, order)
-        yield
+            guard.pid = order.guard = process.pid
+            os.write(writing, msgspec.json.encode(order))
+        yield guard
     finally:
         if os.getpid() == owner:
-            if process is not None:
+            if process is not None and guard.stays:
+                _collect_later(process)
+            elif process is not None:
                 process.kill()
                 process.wait()
             _PIPES.discard(writing)
             os.close(writing)
+
+
+def _collect_later(process: subprocess.Popen[bytes]) -> None:
+    try:
+        threading.Thread(target=process.wait, name="noria-guard", daemon=True).start()
+    except RuntimeError:
+        # The interpreter is exiting, so the system collects the guard, and `Popen` need not warn of it.
+        process.returncode = 0
 
 
 def _close_inherited_pipes() -> None:
@@ -109,13 +135,13 @@ def _close_inherited_pipes() -> None:
 os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 
-def close_after_death(order: bytes) -> None:
+def close_after_death(order: bytes, has_lingered: bool) -> None:
     """Close the dead client's job, and retry for `GIVE_UP_SECONDS`. This runs in the guard's process."""
-    asyncio.run(_keep_trying(msgspec.json.decode(order, type=_Order)))
+    asyncio.run(_keep_trying(msgspec.json.decode(order, type=_Order), has_lingered))
 
 
-async def _keep_trying(order: _Order) -> None:
-    await asyncio.sleep(GRACE_SECONDS)
+async def _keep_trying(order: _Order, has_lingered: bool) -> None:
+    await asyncio.sleep(0 if has_lingered else GRACE_SECONDS)
     with suppress(TimeoutError):
         async with asyncio.timeout(GIVE_UP_SECONDS):
             while Path(order.journal).exists():
@@ -128,19 +154,42 @@ async def _keep_trying(order: _Order) -> None:
                 await asyncio.sleep(RETRY_SECONDS)
 
 
+def _own_row(order: _Order, journal: JobJournal) -> StoredJob | None:
+    """Return the row that the guard was given, or else its client's. Other rows belong to other guards."""
+    rows = {row.pid: row for row in journal.with_key(order.session_key)}
+    return rows.get(order.guard) or rows.get(order.client)
+
+
+async def _let_payments_pass(access: RequesterAccess, stored: StoredJob) -> None:
+    """Wait a limited time while the wallet has pending transactions, whose successors need the next nonce."""
+    account = stored.requester
+    included = access.mined_nonce if isinstance(access, RpcAccess) else access.final_nonce
+    with suppress(TimeoutError):
+        async with asyncio.timeout(GRACE_SECONDS):
+            while await access.nonce(account) > await included(account):
+                await access.wait_head((await access.head()).number, RETRY_SECONDS)
+
+
 async def _close(order: _Order, journal: JobJournal) -> bool:
     """Close the job, and no other. Return whether the guard is done; miners send the refund."""
-    stored = next((job for job in journal.jobs(limit=-1) if job.session_key == order.session_key), None)
+    stored = _own_row(order, journal)
     if stored is None or stored.state not in LIVE_STATES:
         return True
-    # A process still looks alive until its parent has collected it. A full disk must not prevent the closing.
-    with suppress(JournalError):
-        journal.release(stored.id)
+    if stored.lingers_until is None:
+        # A full disk must not prevent the closing.
+        with suppress(JournalError):
+            journal.release(stored.id)
+    elif journal.release(stored.id):
+        journal.set_state(stored.id, "closing")
+    else:
+        return True
     stored = replace(stored, is_alive=False)
     access = await open_requester_access(node_for(stored.chain, stored.node), lambda _: None)
     try:
         if access.genesis_root != stored.chain:
             return False
+        if stored.lingers_until is not None:
+            await _let_payments_pass(access, stored)
         chain = JobContract(access, TransactionSender(access, PrivateKey(order.wallet_key)))
         # The second pass repeats a closing that a reorganisation has reverted.
         for is_last in (False, True):

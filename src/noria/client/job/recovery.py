@@ -102,9 +102,9 @@ async def close_orphaned_jobs(
         done = []
         for stored in found[:JOBS_MAX]:
             try:
-                if not stored.is_alive:
-                    # The update below must not look like a heartbeat of the job's process.
-                    journal.release(stored.id)
+                # The update below must not look like a heartbeat, and a lingering job may be adopted by now.
+                if not stored.is_alive and not journal.release(stored.id):
+                    continue
                 state, message, number = await end_stored_job(access, chain, stored)
             except (ChainAccessError, JournalError) as error:
                 state = stored.state

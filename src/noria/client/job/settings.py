@@ -80,6 +80,8 @@ class JobThreadSettings:
     may_grow: bool = False
     """Whether the user has left the number of miners open."""
     patience_seconds: float = PATIENCE_SECONDS
+    linger_seconds: float | None = 0.0
+    """How long the job waits for the next program; None for the default of its chain."""
     warns_of_waits: bool = True
     """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
 from noria.bindings.market.views import has_wages, read_floor_price, read_program
-from noria.bindings.sending import TransactionSender
+from noria.bindings.sending import TransactionSender, balance_for
 from noria.bindings.typed_data import Domain
 from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
@@ -184,7 +184,7 @@ async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
 
     Raise `NotFunded` with the group's reasons if it declines and the wallet lacks the budget itself.
     """
-    balance = await connected.access.balance(wallet.address)
+    balance = await balance_for(connected.access, wallet.key, budget + GAS_WEI)
     if (missing := budget + GAS_WEI - balance) <= 0:
         return
     for amount in (max(FAUCET_WEI, 2 * budget), missing):

@@ -11,8 +11,9 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
-from contextlib import suppress
-from typing import Final, Protocol
+from contextlib import closing, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 
@@ -45,6 +46,7 @@ from noria.client.job.warnings import (
     NotCovered,
     warn_of_job,
 )
+from noria.client.linger.option import seconds_on
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.providers.network_access import watch_finality
 from noria.client.wallet import open_wallet
@@ -69,6 +71,9 @@ from noria.primitives.concurrency.background import BackgroundTasks
 from noria.work.runtimes import Runtime
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import JobKey
+
+if TYPE_CHECKING:
+    from noria.client.linger.lingering import Lingering
 
 CONNECT_SECONDS: Final = 60.0
 TOP_UP_SECONDS: Final = 120.0
@@ -117,6 +122,7 @@ class JobThread:
         self._transport: Transport | None = None
         self._local_runs: PoolExecution | None = None
         self._journal: JobJournal | None = None
+        self._lingering: Lingering | None = None
         self._error: Exception | None = None
         self._final: JobView | None = None
         self.job_key = None if settings.rule is None else JobKey.generate()
@@ -220,7 +226,9 @@ class JobThread:
         try:
             # After a failure, the next unit repeats these steps.
             self._journal = self._journal or JobJournal()
-            await fund(connected, self.wallet, settings.budget)
+            self._lingering = self._new_lingering(self._journal)
+            if self._lingering is None:
+                await fund(connected, self.wallet, settings.budget)
             self._transport = self._transport or await connected.transport()
             self._runner, config = await self._new_runner(self._transport, self._journal)
         except Exception as error:
@@ -235,8 +243,17 @@ class JobThread:
         tasks.spawn(self._recover_orphans(self._journal))
         if self._local_runs is not None:
             tasks.spawn(self._compile(self._runner, self._local_runs))
-        with guarded(self.wallet, config, self._journal):
+        with closing(self._lingering) if self._lingering else guarded(self.wallet, config, self._journal):
             await self._runner.run()
+
+    def _new_lingering(self, journal: JobJournal) -> Lingering | None:
+        settings = self.settings
+        if not (seconds := seconds_on(self.facts.parameters.get("close_blocks", 0), settings.linger_seconds)):
+            return None
+        from noria.client.linger.lingering import Lingering
+
+        start_guard = partial(guarded, self.wallet, journal=journal)
+        return Lingering(journal, seconds, settings.max_price, start_guard, self._warn_network)
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[_Runner, JobConfig]:
         settings = self.settings
@@ -255,8 +272,13 @@ class JobThread:
                 connected, config, search, settings.rule, self.job_key, banned, has_files
             )
             self.custody = config.custody
+        chain = connected.job_contract(self.wallet)
+        if self._lingering is not None:
+            if (adopted := await self._lingering.claim(config, chain)) is None:
+                await fund(connected, self.wallet, settings.budget)
+            config = adopted or config
         runner = JobRunner(
-            connected.job_contract(self.wallet),
+            chain,
             transport,
             config,
             local_runs=self._local_runs,
@@ -272,6 +294,8 @@ class JobThread:
             ),
             is_paused=self._is_paused,
         )
+        if self._lingering is not None:
+            self._lingering.attach(runner)
         return runner, config
 
     async def _compile(self, runner: _Runner, local_runs: PoolExecution) -> None:
@@ -292,6 +316,7 @@ class JobThread:
 
     async def _recover_orphans(self, journal: JobJournal) -> None:
         """Close the orphaned jobs of earlier programs, once this job has its miners."""
+        await asyncio.sleep(POLL_SECONDS)
         while self._runner is not None and self._runner.state in ("new", "opening", "assigning"):
             await asyncio.sleep(POLL_SECONDS)
         try:
@@ -428,7 +453,7 @@ class JobThread:
             self._running.cancel()
             await asyncio.gather(self._running, return_exceptions=True)
             self._running = None
-        self._final = self.view()
+        self._final = self._lingering.final_view(self.view()) if self._lingering else self.view()
         if self._runner is not None and self._runner.is_closed_on_chain:
             seconds = refund_seconds(self.facts.parameters)
             self._final = msgspec.structs.replace(self._final, refund_seconds=seconds)

@@ -42,6 +42,7 @@ from noria.client.providers.node_url import WAIT_SECONDS, socket_url
 from noria.execution.fees import DEFAULT_TIP, capped_tip
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.hashes import keccak256
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import HASH_BYTES, Address, Hash32, Wei
 
 __all__ = ["CallFailed", "ChainFacts", "NodeUnreachable", "NotANode", "RpcAccess"]
@@ -345,6 +346,12 @@ class RpcAccess:
     async def nonce(self, account: Address) -> int:
         """Return the next nonce, counting pending transactions."""
         return await self._number("eth_getTransactionCount", "0x" + account.hex(), "pending")
+
+    async def free_locked(self, key: PrivateKey, needed: int) -> None:
+        """See `UnlockingAccess`."""
+        from noria.client.linger.closing import free_locked
+
+        await free_locked(self, key, needed)
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""

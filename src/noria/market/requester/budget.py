@@ -182,7 +182,7 @@ class JobBudget:
     Attributes
     ----------
     total
-        The whole budget, including top-ups and what earlier programs have spent.
+        The whole budget, including top-ups. It leaves out what earlier programs have spent.
     assignments
         Budgets by assignment index.
     """
@@ -194,7 +194,7 @@ class JobBudget:
     @property
     def free(self) -> int:
         """The amount that is in no cap."""
-        return max(0, self.total - sum(budget.cap for budget in self.assignments.values()))
+        return max(0, self.limit - sum(budget.cap for budget in self.assignments.values()))
 
     @property
     def spent(self) -> int:
@@ -207,14 +207,14 @@ class JobBudget:
         return sum(budget.earlier for budget in self.assignments.values())
 
     @property
-    def own(self) -> int:
-        """The budget of this program."""
-        return self.total - self.earlier
+    def limit(self) -> int:
+        """The most that the caps may add up to."""
+        return self.total + self.earlier
 
     @property
     def available(self) -> int:
         """The free amount minus pending raises."""
-        return max(0, self.total - sum(each.cap + each.raising for each in self.assignments.values()))
+        return max(0, self.limit - sum(each.cap + each.raising for each in self.assignments.values()))
 
     def plan_raise(self, index: int, due: int, *, others: int) -> int:
         """Return the amount by which to raise a cap now, or 0.
@@ -273,7 +273,7 @@ class JobBudget:
         cost
             Estimated price of the next unit in wei.
         """
-        spent, budget, price = (exact_amount(amount) for amount in (self.spent, self.own, cost))
+        spent, budget, price = (exact_amount(amount) for amount in (self.spent, self.total, cost))
         return (
             f"the budget is used up: {spent} of {budget} spent on {done:,} units, and the next one "
             f'costs about {price}; call executor.top_up("1 NOR"), then resubmit the failed calls'
@@ -282,12 +282,12 @@ class JobBudget:
     def warning(self) -> str:
         """Return the message for a budget that is mostly spent."""
         spent = exact_amount(self.spent)
-        budget = exact_amount(self.own)
+        budget = exact_amount(self.total)
         return f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
 
     def should_warn(self) -> bool:
         """Return True once, when most of the budget is spent."""
-        if self._warned or self.spent * WARN_DENOMINATOR < self.own * WARN_NUMERATOR:
+        if self._warned or self.spent * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
             return False
         self._warned = True
         return True

@@ -116,6 +116,11 @@ class JobRunner:
         """Whether the chain has confirmed the closing."""
         return self.lifecycle.is_closed_on_chain
 
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether the job has ended on request, with no change of its miners or money under way."""
+        return self._is_draining and self.lifecycle.is_at_rest and not self._rebalancer.is_drawing
+
     # ------------------------------------------------------------ requests from the client
 
     def add(self, unit: WorkUnit) -> None:
@@ -181,6 +186,8 @@ class JobRunner:
             channel.budget.court_fuel = cover.rules.fuel_limit_max
         assignment = AssignmentState(channel, self.scheduler, index=len(self.scheduler.assignments))
         self.scheduler.assignments[assignment.index] = assignment
+        if channel.earlier is not None:
+            self.scheduler.continue_after(assignment.index, channel.earlier.last_unit)
         return assignment
 
     async def serve(self, assignment: AssignmentState, session: MinerSession) -> None:

@@ -70,7 +70,9 @@ create table if not exists jobs (
     view blob,
     opening_nonce integer,
     opening_block integer,
-    machine text
+    machine text,
+    lingers_until real,
+    snapshot blob
 );
 create index if not exists jobs_by_number on jobs (chain, number);
 create table if not exists receipts (
@@ -97,7 +99,13 @@ create table if not exists bans (
 """
 
 
-_ADDED: Final = {"opening_nonce": "integer", "opening_block": "integer", "machine": "text"}
+_ADDED: Final = {
+    "opening_nonce": "integer",
+    "opening_block": "integer",
+    "machine": "text",
+    "lingers_until": "real",
+    "snapshot": "blob",
+}
 """Columns of `jobs` that files of earlier releases lack."""
 
 
@@ -152,6 +160,8 @@ class StoredJob:
     opening_nonce, opening_block
         The account's next nonce and the head's number just before the opening transaction was sent; None if
         sending was never attempted.
+    lingers_until
+        The Unix time at which the guard closes the job; None if its program did not let it linger.
     """
 
     id: int
@@ -171,6 +181,12 @@ class StoredJob:
     view: bytes | None
     opening_nonce: int | None = None
     opening_block: int | None = None
+    lingers_until: float | None = None
+
+    @property
+    def is_lingering(self) -> bool:
+        """Whether the job waits for another program. Its process is then its guard."""
+        return self.lingers_until is not None and self.state == "running" and self.is_alive
 
     def __repr__(self) -> str:
         """Omit the session key, because representations end up in logs."""
@@ -306,9 +322,15 @@ class JobJournal:
         )
         return bool(self._rows("select 1 from jobs where id = ? and wants_close", (job,)))
 
-    def release(self, job: int) -> None:
-        """Give up a job, so that job recovery can close it while this process still runs."""
-        self._do("update jobs set process_start = 0 where id = ?", (job,))
+    def release(self, job: int) -> bool:
+        """Leave a job without a process, so that job recovery can close it and no program can `claim` it.
+
+        Return False if the row is no longer live. Another program may then have adopted the job.
+        """
+        self._do("update jobs set process_start = 0, snapshot = null where id = ?", (job,))
+        return any(
+            state in LIVE_STATES for (state,) in self._rows("select state from jobs where id = ?", (job,))
+        )
 
     def take_over(self, job: int) -> None:
         """Make this process the one that runs a job."""
@@ -372,6 +394,51 @@ class JobJournal:
         where = f"where chain = ? and state in ({states}) order by updated, id"
         rows = self._rows(f"{_SELECT} {where}", (chain, *LIVE_STATES))
         return [job for job in map(_job, rows) if job.state == "closing" or not job.is_alive]
+
+    # ------------------------------------------------------------ lingering
+
+    def linger(self, job: int, guard: int, until: float, snapshot: bytes) -> bool:
+        """Give a job to the process `guard`; return False if that is dead, or the job is to be closed."""
+        if not (start := _start_of(guard)):
+            return False
+        cursor = self._do(
+            "update jobs set pid = ?, process_start = ?, lingers_until = ?, snapshot = ?"
+            " where id = ? and state = 'running' and process_start and not wants_close",
+            (guard, start, until, snapshot, job),
+        )
+        return cursor.rowcount == 1
+
+    def lingered(self, requester: Address) -> list[StoredJob]:
+        """Return an account's jobs that linger, or have lingered and await a refund, the latest first."""
+        where = "where state in ('running', 'closing') and lingers_until and requester = ? order by id desc"
+        return [_job(row) for row in self._rows(f"{_SELECT} {where}", (requester,))]
+
+    def snapshot(self, job: int) -> bytes:
+        """Return the snapshot of a lingering job; empty once it is claimed or released."""
+        return self._rows("select snapshot from jobs where id = ?", (job,))[0][0] or b""
+
+    def claim(self, job: int, *, title: str, node: str, last_view: bytes, first_view: bytes) -> int | None:
+        """End a lingering job's row, and return a new one of this process; None if it is too late.
+
+        The row must come from this boot, because a power cut can undo an earlier claim.
+        """
+        now = time.time()
+        pid = os.getpid()
+        kept = "chain, number, requester, session_key, budget, opening_nonce, opening_block, machine"
+        with self._lock, self._guard(), transaction(self._database) as database:
+            ended = database.execute(
+                "update jobs set state = 'closed', process_start = 0, snapshot = null, view = ?"
+                " where id = ? and state = 'running' and process_start and not wants_close"
+                " and lingers_until > ? and machine = ?",
+                (last_view, job, now, _machine()),
+            )
+            if not ended.rowcount:
+                return None
+            return database.execute(
+                f"insert into jobs ({kept}, state, title, node, created, updated, pid, process_start, view)"
+                f" select {kept}, 'running', ?, ?, ?, ?, ?, ?, ? from jobs where id = ?",
+                (title, node, now, now, pid, _start_of(pid), first_view, job),
+            ).lastrowid
 
     # ------------------------------------------------------------ receipts
 
@@ -497,7 +564,8 @@ def _is_before_reboot(machine: str, here: str) -> bool:
 def _start_of(pid: int) -> int:
     """Return a process's start time in clock ticks, or 0 if it is gone. This detects reused PIDs."""
     try:
-        return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19])
+        status = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return 0 if status[0] == "Z" else int(status[19])
     except (OSError, ValueError, IndexError):
         return 0
 

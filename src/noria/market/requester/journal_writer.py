@@ -175,10 +175,10 @@ class JournalWriter:
             self._journal.add_evidence(self.row, self._evidence[0])
             del self._evidence[0]
 
-    def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> None:
-        """Write the buffered receipts and the job's status, if a write is due or forced."""
+    def write(self, get_view: Callable[[], JobView], *, force: bool = False) -> bool:
+        """Write the buffered receipts and the job's status if due or forced; return whether it did."""
         if self._journal is None or self.row is None or (not force and self._clock() < self._next_write):
-            return
+            return False
         view = get_view()
         try:
             if self._results:
@@ -200,9 +200,19 @@ class JournalWriter:
             if not self._has_warned:
                 self._has_warned = True
                 self._warn(f"the job continues, but its receipts are not written yet: {error}")
-            return
+            return False
         self._next_write = self._clock() + WRITE_SECONDS
         self.is_asked_to_close = self.is_asked_to_close or wants_close
+        return True
+
+    def hand_over(self, get_view: Callable[[], JobView], guard: int, until: float, snapshot: bytes) -> bool:
+        """Complete the row and call `JobJournal.linger`. After a success, nothing more is written."""
+        if self._journal is None or self.row is None or not self.write(get_view, force=True):
+            return False
+        with suppress(JournalError):
+            if self._journal.linger(self.row, guard, until, snapshot):
+                self._journal = None
+        return self._journal is None
 
     def release(self, get_view: Callable[[], JobView]) -> None:
         """Write the final status and leave any remaining steps to job recovery."""

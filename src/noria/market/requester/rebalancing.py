@@ -57,6 +57,11 @@ class Rebalancer:
         self._retire_miners()
         self._replace_miners()
 
+    @property
+    def is_drawing(self) -> bool:
+        """Whether the chain may soon show another miner."""
+        return self._is_extending or self._is_draw_unread
+
     def funded(self) -> None:
         """Distribute a top-up."""
         self._raise_caps()
@@ -164,6 +169,7 @@ class Rebalancer:
                 self._grow_at = self._clock() + EXTEND_PAUSE_SECONDS
                 return
             share = min(self._plan.share, self._budget.available)
+            await self._lifecycle.refill(share)
             await self._chain.extend(job, share)
             self._drawn = count + 1
             self._drawn_at = self._clock()

@@ -347,6 +347,10 @@ class Scheduler:
         self._table.active[state] = None
         return True
 
+    def continue_after(self, index: int, number: int) -> None:
+        """Give an assignment only unit numbers above those that earlier programs have used."""
+        self._numbers[index] = number
+
     def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
         # A miner stores every gap between its numbers, and refuses units once there are too many. A new index
         # starts above all others, because after a reorganisation it may stand for an earlier assignment.

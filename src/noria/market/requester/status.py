@@ -16,6 +16,9 @@ from noria.market.requester.verification.audits import PROBATION_UNITS
 from noria.primitives.amounts import format_amount, short_amount
 from noria.primitives.types import Wei
 
+LINGERING: Final = "lingering"
+ADOPTED: Final = "adopted"
+"""The states of a program's job while it waits for the next program, and once that has taken it."""
 SILENT_SECONDS: Final = 5.0
 """The explanation mentions a miner that has not answered for this long."""
 SHOWN_UPLOAD_BYTES: Final = 1_000_000
@@ -111,7 +114,8 @@ class JobView(msgspec.Struct, frozen=True):
     Attributes
     ----------
     state
-        ``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``.
+        ``new``, ``opening``, ``assigning``, ``running``, ``lingering``, ``closing``, ``closed`` or
+        ``failed``.
     job
         The job's number, once it is open.
     requester
@@ -160,6 +164,10 @@ class JobView(msgspec.Struct, frozen=True):
         In a job with audits, the units that ran on two miners instead, because the court does not cover them.
     is_native
         Whether the units run in jails, so that no result is verified.
+    spent_earlier
+        What earlier programs have spent in an adopted job. All other amounts and counts leave them out.
+    linger_seconds
+        How long the job lingers after its program; 0 if it has closed.
     """
 
     state: str
@@ -199,6 +207,8 @@ class JobView(msgspec.Struct, frozen=True):
     assign_blocks: int = 0
     replicated: int = 0
     is_native: bool = False
+    spent_earlier: str = "0"
+    linger_seconds: float = 0.0
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -280,7 +290,13 @@ def closing_lines(view: JobView) -> list[str]:
         *shortfalls(view),
         *audit_lines(view),
         *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
+        *([f"the job {linger_note(view.job, view.linger_seconds)}"] if view.state == LINGERING else []),
     ]
+
+
+def linger_note(job: int | None, seconds: float) -> str:
+    """Return the words about a lingering job, without their subject."""
+    return f"lingers for {rough_duration(seconds)}, for your next script; `noria job cancel {job}` closes it"
 
 
 def shortfalls(view: JobView) -> list[str]:

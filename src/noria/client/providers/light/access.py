@@ -33,6 +33,7 @@ from noria.network.peers import PeerId
 from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, TransportProtocol
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_ADDRESS, Address, Hash32, Wei
 from noria.work.runtimes import NAMES, pinned
 
@@ -188,6 +189,12 @@ class LightAccess:
     async def balance(self, account: Address) -> Wei:
         """Return an account's balance."""
         return Wei((await self._reads.account(await self._confirmed(), account)).balance)
+
+    async def free_locked(self, key: PrivateKey, needed: int) -> None:
+        """See `UnlockingAccess`."""
+        from noria.client.linger.closing import free_locked
+
+        await free_locked(self, key, needed)
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""

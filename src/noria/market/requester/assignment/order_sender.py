@@ -50,7 +50,12 @@ class OrderSender:
             except MinerRefused as refusal:
                 if refusal.name in (NO_ROOM, "busy") and orders.wait_for_folders(replicas[0]):
                     return
+                earlier = orders.channel.earlier
+                if refusal.name == "busy" and earlier is not None and earlier.uploaded_bytes:
+                    # No wait frees the part of its quota that earlier programs have used.
+                    orders.channel.close(f"it has no room beside the inputs of earlier programs: {refusal}")
                 raise
+            orders.uploaded_bytes += len(data)
             orders.on_uploaded(blob)
         if (order := orders.next_order(replicas)) is not None:
             orders.on_ordered(order, await connection.ask(order, Ordered, timeout_seconds=ANSWER_SECONDS))

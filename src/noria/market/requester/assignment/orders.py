@@ -50,6 +50,8 @@ class Orders:
         self._events = events
         self._clock = channel.clock
         self._uploaded: set[bytes] = set()
+        self.uploaded_bytes = 0 if channel.earlier is None else channel.earlier.uploaded_bytes
+        """At least the size of the blobs that the miner keeps until the job ends."""
         self._reuploads_left = PROGRAM_REUPLOADS
         self._order_at = 0.0
 

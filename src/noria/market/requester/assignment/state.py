@@ -32,11 +32,13 @@ from noria.market.requester.assignment.pace import Pace
 from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
+from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import AssignmentEvents, Claim, Replica
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
+from noria.work.units.batches import BATCH_RECEIPTS_MAX
 
 FUEL_PER_SECOND_MAX: Final = 2 * 10**11
 """Four times the speed of the fastest known program."""
@@ -97,6 +99,10 @@ class AssignmentState:
         self._lacks_key = channel.terms.custody is not None
         self._number_at_key = 0
         self._wants_flush = False
+        self._is_flushed = False
+        self._reported_wei = 0
+        self._first_number = 0 if channel.earlier is None else channel.earlier.last_unit
+        self._replicas.highest_number = self._first_number
 
     # ------------------------------------------------------------ queries
 
@@ -140,6 +146,40 @@ class AssignmentState:
     def is_settled(self) -> bool:
         """Whether the miner has confirmed all cancellations, and has an approval for every receipt."""
         return self.channel.receipts.is_complete and not self.is_cancelling
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether the miner has no unit and agrees with all totals, so that another program can continue."""
+        budget = self.budget
+        if (
+            self.is_over
+            or self.retirement
+            or not budget.received == budget.verified <= budget.allowed <= budget.cap
+        ):
+            return False
+        if not self._has_ordered:
+            return True
+        is_idle = not self._replicas.all and not self._replicas.downloading
+        return self.is_usable and self.is_settled and is_idle and self._reported_wei == budget.received
+
+    @property
+    def _has_ordered(self) -> bool:
+        return self._replicas.highest_number > self._first_number
+
+    def parked(self) -> ParkedChannel:
+        """Return what the next program must know of a clean assignment."""
+        claimant = self.claimant
+        receipts = self.channel.receipts
+        earlier = EarlierWork(
+            wei=self.budget.received,
+            count=receipts.count,
+            last_receipts=receipts.last_receipts(BATCH_RECEIPTS_MAX),
+            last_unit=self._replicas.highest_number,
+            uploaded_bytes=self.orders.uploaded_bytes,
+        )
+        return ParkedChannel(
+            claimant.job, claimant.index, claimant.miner, self.price, self.budget.allowed, earlier=earlier
+        )
 
     def objection(self, folder: Folder) -> str:
         """Return why the miner gets no unit with this folder; empty if it may."""
@@ -228,6 +268,7 @@ class AssignmentState:
     def flush(self) -> None:
         """Ask the miner to offer a batch of its remaining receipts."""
         self._wants_flush = True
+        self._is_flushed = True
         self.channel.has_news.set()
 
     def ban(self, reason: str) -> None:
@@ -239,6 +280,9 @@ class AssignmentState:
 
     def on_welcome(self, welcome: messages.Welcome) -> None:
         """Become ready and resend anything the miner may have lost."""
+        if self._contradicts_earlier_work(welcome):
+            self.channel.close("its totals differ from those that the job's last program has stored")
+            return
         self._pace.workers = max(1, welcome.workers)
         self._pace.window = max(1, welcome.window)
         self.orders.on_welcome()
@@ -250,6 +294,13 @@ class AssignmentState:
             self.channel.set_ready()
         self._events.assignment_back(self._replicas.uncancelled())
         self._events.fill()
+
+    def _contradicts_earlier_work(self, welcome: messages.Welcome) -> bool:
+        earlier = self.channel.earlier
+        if earlier is None or self._has_ordered:
+            return False
+        has_other_units = max(welcome.known, default=0) > earlier.last_unit
+        return has_other_units or (int(welcome.earned), welcome.next_index) != (earlier.wei, earlier.count)
 
     def on_down(self, reason: str) -> None:
         """Ask for the key, or let other miners take over the replicas of a miner that is gone."""
@@ -326,7 +377,7 @@ class AssignmentState:
         flush = self._wants_flush
         self._wants_flush = False
         wait = BUSY_WAIT_MILLISECONDS if self._replicas.all else IDLE_WAIT_MILLISECONDS
-        return self.channel.poll(
+        poll = self.channel.poll(
             Collect,
             wait,
             open=reveals[: messages.UNIT_NUMBERS_MAX],
@@ -334,6 +385,8 @@ class AssignmentState:
             allow=self.next_voucher(),
             flush=flush,
         )
+        # The program's exit waits for the answer that confirms the last approval.
+        return replace(poll, wait_milliseconds=0) if self._is_flushed and poll.approvals else poll
 
     def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
         """Apply the answer to a poll, or raise `InvalidClaim`.
@@ -341,6 +394,7 @@ class AssignmentState:
         Returns the results whose outputs the caller must download and pass to `on_output`.
         """
         self.channel.on_answer(poll, answer)
+        self._reported_wei = max(self._reported_wei, int(answer.earned))
         self._running = answer.running
         self._queued = answer.queued
         self._held = answer.held

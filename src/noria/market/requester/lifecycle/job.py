@@ -37,6 +37,8 @@ NODE_RETRY_SECONDS: Final = 1.0
 """Delay before retrying a failed request to the node."""
 RAISE_RETRY_SECONDS: Final = 3.0
 """Delay after a failed attempt to raise a cap."""
+MISSING_BLOCKS: Final = 16
+"""An adopted job waits this long for its reverted opening, which only the nodes can still send again."""
 FLUSH_SECONDS: Final = 4.0
 """Time for the miners to offer their last batches and receive the approvals."""
 HURRIED_FLUSH_SECONDS: Final = 1.0
@@ -130,6 +132,10 @@ class JobLifecycle(Generic[A]):
         self._running = asyncio.Lock()
         self._keep: Callable[[], bool] | None = None
         self._is_over_on_chain = False
+        self._is_adopted = False
+        self._inherited_wei = 0
+        self._seen_block = 0
+        self._refilling = asyncio.Lock()
 
     @property
     def number(self) -> int:
@@ -142,7 +148,7 @@ class JobLifecycle(Generic[A]):
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
-            budget=str(self.budget.own),
+            budget=str(self.budget.total),
             max_price=str(config.plan.max_price),
             miners=config.plan.miners,
             replicas=config.replicas,
@@ -150,6 +156,7 @@ class JobLifecycle(Generic[A]):
             balance=None if self._balance is None else str(self._balance),
             free=str(self.budget.free),
             spent=str(self.budget.spent),
+            spent_earlier=str(self.budget.earlier if self.roster.current else self._inherited_wei),
             is_directed=bool(config.plan.named),
             opened_block=0 if self._opened is None else self._opened.block,
             head_block=self.head,
@@ -274,6 +281,16 @@ class JobLifecycle(Generic[A]):
         """Whether `run` has left the job open."""
         return self.state == "parked"
 
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether the job has miners, and no error, hurry, reorganisation or pending transaction."""
+        is_troubled = self._has_failed or self._hurry or self.problem or self.roster.superseded
+        return bool(self.roster.current) and not is_troubled and not self._is_moving_money
+
+    @property
+    def _is_moving_money(self) -> bool:
+        return self._pending_top_ups > 0 or any(each.raising for each in self.budget.assignments.values())
+
     def parked(self) -> ParkedJob:
         """Return the open job's argument for `adopt`. The caller adds the channels."""
         assert self._opened is not None
@@ -291,6 +308,9 @@ class JobLifecycle(Generic[A]):
         self.writer.take_over()
         self._opened = OpenedJob(parked.number, parked.block)
         self.roster.adopt(parked.channels)
+        self._is_adopted = True
+        self._seen_block = parked.block
+        self._inherited_wei = sum(each.earlier.wei for each in parked.channels if each.earlier is not None)
 
     # ------------------------------------------------------------ following the chain
 
@@ -345,12 +365,17 @@ class JobLifecycle(Generic[A]):
             LOGGER.warning("job %s is job %s after a reorganisation", self.number, job.number)
             self.roster.supersede(self.roster.current)
         self._opened = OpenedJob(job.number, job.opened_block)
+        self._seen_block = self.head
         return job
 
     async def _check_funding(self) -> None:
-        """Raise `JobNotOpened` if the account can no longer pay for its reverted opening."""
+        """Raise `JobNotOpened` if the reverted opening is unlikely to return."""
         if (await self.chain.head()).number < self._highest_head:
             return  # The node is catching up.
+        if self._is_adopted and self.head > self._seen_block + MISSING_BLOCKS:
+            raise JobNotOpened(
+                f"a reorganisation reverted the adopted job {self.number}: run the calls again"
+            )
         budget = self.config.plan.budget
         balance = await self.chain.balance()
         # The balance is also low if a block has included the opening since the first search.
@@ -374,14 +399,18 @@ class JobLifecycle(Generic[A]):
         if len(rows) != job.assignments:
             return  # The two answers describe different blocks.
         total = job.free + sum(row.cap for row in rows)
-        if total != former_total and await self.chain.job(job.number) != job:
+        if not self._inherited_wei and total != former_total and await self.chain.job(job.number) != job:
             return  # A block came between the two requests.
         added = self.roster.update(job, rows)
         for assignment, row in zip(self.roster.current, rows, strict=True):
             channel = assignment.channel
             if not channel.budget.raising and channel.budget.cap == former_caps.get(channel):
                 channel.set_cap(row.cap)
-        if not self._pending_top_ups and self.budget.total == former_total:
+        if self._inherited_wei:
+            # The contract's total also holds other programs' money, so it never sets this one's budget.
+            if sum(row.cap for row in rows) > self.budget.limit and not self.ended.is_set():
+                raise JobClosed(f"the caps of job {job.number} now exceed this budget: run the calls again")
+        elif not self._pending_top_ups and self.budget.total == former_total:
             self._set_total(total)
         if not self.ended.is_set():
             for assignment in added:
@@ -412,6 +441,19 @@ class JobLifecycle(Generic[A]):
             self._pending_top_ups -= 1
         self._set_total(self.budget.total + amount)
 
+    async def refill(self, share: int = 0) -> None:
+        """Replace what earlier programs have spent, if pending raises or a new miner's `share` need it."""
+        if not self._inherited_wei:
+            return
+        async with self._refilling:
+            job = await self._find_job()
+            if job is None or job.free >= share + self.budget.free - self.budget.available:
+                return
+            # A raise between the two requests makes this too small, never too large.
+            caps = sum(row.cap for row in await self.chain.assignments(job.number))
+            if (missing := self.budget.limit - job.free - caps) > 0:
+                await self.chain.top_up(job.number, missing)
+
     def _set_total(self, total: int) -> None:
         has_grown = total > self.budget.total
         self.budget.set_total(total)
@@ -438,6 +480,7 @@ class JobLifecycle(Generic[A]):
     ) -> None:
         cap = channel.budget.cap + amount
         try:
+            await self.refill()
             await self.chain.raise_cap(channel.claimant.job, channel.claimant.index, amount)
             channel.set_cap(cap)
         except ChainAccessError as error:
@@ -481,6 +524,8 @@ class JobLifecycle(Generic[A]):
         with suppress(TimeoutError):
             async with asyncio.timeout(HURRIED_FLUSH_SECONDS if self._hurry else FLUSH_SECONDS):
                 while any(each.channel.is_ready and not each.is_settled for each in assignments):
+                    await asyncio.sleep(0.01)
+                while self.will_park and self._is_moving_money:
                     await asyncio.sleep(0.01)
 
     async def _park_or_close(self) -> None:

@@ -1,0 +1,1 @@
+"""Lingering: a finished program leaves its job open for a while, and the next one adopts it."""

@@ -1,0 +1,174 @@
+"""One program's turn with a job that programs hand on.
+
+Each snapshot is used once: the transaction that claims a job deletes it. A job whose adopter dies can
+therefore only be closed, and no program ever continues from stale totals.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from noria.client.job.guard import Guard
+from noria.client.linger.option import AGE_SECONDS_MAX
+from noria.client.linger.snapshot import (
+    Snapshot,
+    objection_to_adopting,
+    objection_to_leaving,
+    snapshot_of,
+    terms_of,
+)
+from noria.market.requester.job import JobRunner
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal, JournalError, StoredJob
+from noria.market.requester.status import ADOPTED, LINGERING, JobView
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+class Lingering:
+    """Adopts a job if one fits, and leaves the job to its guard. Call `claim`, `attach` and `close`.
+
+    Parameters
+    ----------
+    seconds
+        How long the job lingers.
+    max_price
+        The user's highest price; None for the default.
+    guarded
+        Starts the guard of a job.
+    warn
+        Receives a finding that concerns the job's earlier programs.
+    """
+
+    def __init__(
+        self,
+        journal: JobJournal,
+        seconds: float,
+        max_price: int | None,
+        guarded: Callable[[JobConfig], AbstractContextManager[Guard | None]],
+        warn: Callable[[str], None],
+    ) -> None:
+        self._journal = journal
+        self._seconds = seconds
+        self._max_price = max_price
+        self._guarded = guarded
+        self._warn = warn
+        self._stack = ExitStack()
+        self._guard: Guard | None = None
+        self._claimed: tuple[int, Snapshot] | None = None
+        self._opened_at = time.time()
+        self._until: float | None = None
+
+    async def claim(self, config: JobConfig, chain: JobContract) -> JobConfig | None:
+        """Take a lingering job with these terms, and return its configuration; None if there is none."""
+        journal = self._journal
+        root = config.domain.genesis_root
+        terms = terms_of(config, self._max_price)
+        for stored in journal.lingered(chain.requester):
+            snapshot = self._snapshot(stored) if stored.is_lingering and stored.chain == root else None
+            if snapshot is None or snapshot.terms != terms:
+                continue
+            if objection := await objection_to_adopting(snapshot, config, chain, journal.bans(root)):
+                LOGGER.info("job %s is not adopted: %s", stored.number, objection)
+                journal.ask_close(stored.id)
+                continue
+            adopted = snapshot.job.configure(config)
+            with ExitStack() as stack:
+                # The job must have a guard at every moment.
+                guard = stack.enter_context(self._guarded(adopted))
+                if (row := self._take(stored, config)) is not None:
+                    self._stack = stack.pop_all()
+                    self._guard = guard
+                    self._claimed = row, snapshot
+                    self._opened_at = snapshot.opened_at
+                    return adopted
+        return None
+
+    def _snapshot(self, stored: StoredJob) -> Snapshot | None:
+        try:
+            return msgspec.json.decode(self._journal.snapshot(stored.id), type=Snapshot)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return None  # It is taken, or another release wrote it.
+
+    def _take(self, stored: StoredJob, config: JobConfig) -> int | None:
+        last = msgspec.json.decode(stored.view or b"", type=JobView)
+        first = JobView(
+            "running",
+            last.requester,
+            last.budget,
+            last.max_price,
+            last.miners,
+            last.replicas,
+            job=last.job,
+            spent_earlier=str(int(last.spent_earlier) + int(last.spent)),
+        )
+        return self._journal.claim(
+            stored.id,
+            title=config.title,
+            node=config.node,
+            last_view=msgspec.json.encode(msgspec.structs.replace(last, state=ADOPTED, is_settled=True)),
+            first_view=msgspec.json.encode(first),
+        )
+
+    def attach(self, runner: JobRunner) -> None:
+        """Let a new runner continue the claimed job, if any, and linger at its end."""
+        lifecycle = runner.lifecycle
+        if self._claimed is None:
+            self._guard = self._stack.enter_context(self._guarded(lifecycle.config))
+        else:
+            row, snapshot = self._claimed
+            try:
+                lifecycle.adopt(snapshot.job)
+            except JournalError:
+                self.close()
+                self._journal.release(row)
+                raise
+            self._stack.callback(self._report_findings, runner)
+        lifecycle.park(partial(self._leave, runner))
+
+    def _leave(self, runner: JobRunner) -> bool:
+        lifecycle = runner.lifecycle
+        until = min(time.time() + self._seconds, self._opened_at + AGE_SECONDS_MAX)
+        if self._guard is None or until <= time.time():
+            return False
+        if objection := objection_to_leaving(runner):
+            LOGGER.info("job %s does not linger: %s", lifecycle.number, objection)
+            return False
+        snapshot = snapshot_of(runner, terms_of(lifecycle.config, self._max_price), self._opened_at)
+        if not lifecycle.writer.hand_over(runner.view, self._guard.pid, until, msgspec.json.encode(snapshot)):
+            return False
+        self._guard.stays = True
+        self._until = until
+        return True
+
+    def _report_findings(self, runner: JobRunner) -> None:
+        caught = [each for each in runner.assignments if each.budget.is_banned and each.budget.earlier]
+        if not caught:
+            return
+        names = "see `noria job list`"
+        with suppress(JournalError):
+            earlier = self._journal.with_key(runner.lifecycle.config.session_key.secret)[:-1]
+            names = ", ".join(dict.fromkeys(each.title for each in earlier))
+        self._warn(
+            f"the banned miner {caught[0].view().miner} also worked for the earlier programs of job "
+            f"{runner.lifecycle.number} ({names}). Their results passed their checks, and are not checked "
+            "again: run them again if you doubt them"
+        )
+
+    def final_view(self, view: JobView) -> JobView:
+        """Return the job's last snapshot, which says whether it lingers."""
+        if self._until is None:
+            return view
+        return msgspec.structs.replace(view, state=LINGERING, linger_seconds=self._until - time.time())
+
+    def close(self) -> None:
+        """End the guard, or let it begin to wait if the job lingers."""
+        self._stack.close()

@@ -1,0 +1,69 @@
+"""The option ``linger``, its default, and the options that exclude it."""
+
+from __future__ import annotations
+
+import builtins
+import os
+from typing import TYPE_CHECKING, Final
+
+from noria.primitives.errors import InvalidOption
+
+if TYPE_CHECKING:
+    from noria.client.job.settings import JobThreadSettings
+
+LINGER_VARIABLE: Final = "NORIA_LINGER"
+"""Environment variable that replaces the default: seconds, or ``off``."""
+DEFAULT_SECONDS: Final = 600.0
+AGE_SECONDS_MAX: Final = 3_600.0
+"""No program adopts a job that was opened longer ago."""
+CLOSE_BLOCKS_MAX: Final = 64
+"""Local networks and groups refund within this many blocks. Elsewhere, a payment cannot wait for a refund."""
+
+
+def linger_of(linger: object, settings: JobThreadSettings) -> float | None:
+    """Return `JobThreadSettings.linger_seconds`, or raise `InvalidOption`."""
+    exclusion = _exclusion(settings)
+    if linger is not None:
+        seconds = _checked("linger", linger)
+        if seconds and exclusion:
+            raise InvalidOption("linger", f"cannot work with {exclusion}: remove one of the two")
+        return seconds
+    text = os.environ.get(LINGER_VARIABLE, "")
+    if exclusion or text == "off":
+        return 0.0
+    if text:
+        return _checked(LINGER_VARIABLE, float(text) if text.isdecimal() else text)
+    return None if _is_interactive() else 0.0
+
+
+def seconds_on(close_blocks: int, linger_seconds: float | None) -> float:
+    """Return how long a job lingers on a chain with this ``T_CLOSE``."""
+    if linger_seconds is not None:
+        return linger_seconds
+    return DEFAULT_SECONDS if close_blocks <= CLOSE_BLOCKS_MAX else 0.0
+
+
+def _checked(name: str, value: object) -> float:
+    if value is True or not isinstance(value, int | float) or not 0 <= value <= AGE_SECONDS_MAX:
+        raise InvalidOption(name, f"must be 0 to {AGE_SECONDS_MAX:.0f} seconds, not {value!r:.40}")
+    return float(value)
+
+
+def _exclusion(settings: JobThreadSettings) -> str:
+    from noria.client.job.guard import GUARD_VARIABLE
+
+    if settings.choice.audit:
+        return "audit, whose corrections end with the job"
+    if settings.rule is not None:
+        return "confidential, whose key is never stored"
+    if settings.deadline_seconds is not None:
+        return "a deadline, which the next program would inherit"
+    if os.environ.get(GUARD_VARIABLE) == "off":
+        return f"{GUARD_VARIABLE}=off, because the guard closes the job"
+    return ""
+
+
+def _is_interactive() -> bool:
+    is_notebook = hasattr(getattr(builtins, "get_ipython", object)(), "kernel")
+    # The end of a container's first process would kill the guard.
+    return (is_notebook or os.isatty(2)) and os.getpid() != 1

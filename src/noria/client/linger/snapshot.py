@@ -1,0 +1,120 @@
+"""What a lingering job stores, and the rules for leaving a job and for adopting one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Container
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from noria.bindings.court.views import read_conviction
+from noria.bindings.market.values import ChainAssignment, JobState
+from noria.bindings.market.views import read_eligible_price
+from noria.bindings.sending import CLOSING_GAS_WEI
+from noria.market.requester.assignment.state import AssignmentState
+from noria.market.requester.job import JobRunner
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.lifecycle.parking import ParkedJob
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Wei
+
+FORMAT: Final = 1
+UNUSED_PART: Final = 4
+"""Money cannot leave a cap, so the unused caps may hold at most the budget divided by this."""
+UPLOADED_BYTES_MAX: Final = 16 << 20
+"""A miner keeps a job's inputs until it ends, and counts them against a quota."""
+
+
+class Snapshot(msgspec.Struct, frozen=True):
+    """A lingering job, with its `terms_of`, the Unix time of its opening, and its caps in wei."""
+
+    terms: bytes
+    opened_at: float
+    caps: tuple[int, ...]
+    job: ParkedJob
+
+
+def terms_of(config: JobConfig, max_price: int | None) -> bytes:
+    """Return what two programs must agree on. `max_price` is the user's: the default follows the floor."""
+    plan = replace(config.plan, share=Wei(0), max_price=max_price or 0)
+    return msgspec.json.encode(
+        (FORMAT, plan, config.sample, config.audit, config.may_grow, config.rules, config.court)
+    )
+
+
+def snapshot_of(runner: JobRunner, terms: bytes, opened_at: float) -> Snapshot:
+    """Return the snapshot of a job without an `objection_to_leaving`."""
+    channels = tuple(each.parked() for each in runner.assignments)
+    job = msgspec.structs.replace(runner.lifecycle.parked(), channels=channels)
+    return Snapshot(terms, opened_at, tuple(each.budget.cap for each in runner.assignments), job)
+
+
+def objection_to_leaving(runner: JobRunner) -> str:
+    """Return why a job that has ended must close; empty if it may linger."""
+    view = runner.view()
+    budget = runner.budget
+    if not runner.is_at_rest:
+        return "it was interrupted, or the chain may still change it"
+    if view.failed or view.stopped or view.substituted:
+        return "its miners have not finished all units"
+    if view.invalid or runner.scheduler.counts.disputes:
+        return "its miners have disagreed"
+    if budget.total != runner.lifecycle.config.plan.budget:
+        return "it was topped up"
+    if sum(each.cap - each.received for each in budget.assignments.values()) * UNUSED_PART > budget.total:
+        return "too much of its budget is bound to single miners"
+    if view.balance is not None and int(view.balance) < CLOSING_GAS_WEI:
+        return "the wallet may lack the gas to close it later"
+    return next(filter(None, map(_objection_to_assignment, runner.assignments)), "")
+
+
+def _objection_to_assignment(assignment: AssignmentState) -> str:
+    budget = assignment.budget
+    if not assignment.is_clean:
+        return "a miner is lost or has open business"
+    if budget.cover is not None and 2 * budget.received >= budget.cover:
+        return "it has used half of what the court refunds"
+    if assignment.orders.uploaded_bytes > UPLOADED_BYTES_MAX:
+        return "its inputs fill a miner's storage"
+    return ""
+
+
+async def objection_to_adopting(
+    snapshot: Snapshot, config: JobConfig, chain: JobContract, banned: Container[Address]
+) -> str:
+    """Return why a program with equal terms must open its own job; empty if it may adopt this one."""
+    parked = snapshot.job
+    budget = config.plan.budget
+    job, rows, balance = await asyncio.gather(
+        chain.job(parked.number), chain.assignments(parked.number), chain.balance()
+    )
+    key = PrivateKey(parked.session_key).address
+    if job is None or job.state is not JobState.ASSIGNED or job.session_key != key:
+        return "it is closed or reverted"
+    hired = [(row.miner, row.price + job.royalty, row.cap) for row in rows]
+    if hired != [
+        (each.miner, each.price, cap) for each, cap in zip(parked.channels, snapshot.caps, strict=True)
+    ]:
+        return "its miners, prices or caps have changed"
+    spent = [each.earlier.wei for each in parked.channels if each.earlier is not None]
+    refill = sum(spent) + budget - job.free - sum(snapshot.caps)
+    if refill < 0:
+        return "it holds more than the budget"
+    if balance < refill + CLOSING_GAS_WEI:
+        return "the wallet cannot refill it"
+    if config.plan.named and config.cover is not None and max(spent) + budget > config.cover.rules.cover:
+        return "the court would not cover the budget"
+    if any(each.miner in banned or each.price > config.plan.max_price for each in parked.channels):
+        return "a miner is banned or too dear"
+    if not all(await asyncio.gather(*(_is_in_good_standing(row, config, chain) for row in rows))):
+        return "a miner is convicted, or can no longer be drawn"
+    return ""
+
+
+async def _is_in_good_standing(row: ChainAssignment, config: JobConfig, chain: JobContract) -> bool:
+    if config.cover is not None and await read_conviction(chain.access, row.job, row.k) is not None:
+        return False
+    return bool(config.plan.named) or await read_eligible_price(chain.access, row.miner) is not None

@@ -1,0 +1,56 @@
+"""The guard's wait while its job lingers. It imports little, so that it does not slow the next program."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import sys
+import time
+from base64 import b64decode
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+POLL_SECONDS: Final = 0.5
+HEARTBEAT_SECONDS: Final = 60.0
+"""Other containers cannot look the guard up, and take a silent row for orphaned."""
+CLOSER_SECONDS: Final = 30.0
+"""Time for another process that has begun to close the job."""
+_ROW: Final = "select id, lingers_until from jobs where session_key = ? and pid = ? and lingers_until"
+_STATUS: Final = "select state, wants_close, process_start, updated from jobs where id = ?"
+
+
+def wait_while_lingering(order: bytes) -> bool:
+    """Return whether the guard's job has lingered, once it is time to close it.
+
+    The process exits if another one has adopted or closed the job.
+    """
+    fields = json.loads(order)
+    journal = Path(fields["journal"])
+    address = f"{journal.absolute().as_uri()}?mode=rw"
+    with (
+        suppress(sqlite3.Error),
+        closing(sqlite3.connect(address, uri=True, isolation_level=None)) as database,
+    ):
+        for row, until in database.execute(
+            _ROW, (b64decode(fields["session_key"]), fields["guard"])
+        ).fetchall():
+            _wait(database, journal, row, until)
+            return True
+    return False
+
+
+def _wait(database: sqlite3.Connection, journal: Path, row: int, until: float) -> None:
+    # Only the wall clock runs while the machine sleeps, and only the monotonic one is never set back.
+    end = time.monotonic() + until - time.time()
+    while time.time() < until and time.monotonic() < end:
+        [(state, wants_close, is_owned, updated)] = database.execute(_STATUS, (row,)).fetchall()
+        if state != "running" or not journal.exists():
+            sys.exit()
+        if wants_close:
+            return
+        if not is_owned:
+            end = min(end, time.monotonic() + CLOSER_SECONDS)
+        elif time.time() - updated > HEARTBEAT_SECONDS:
+            database.execute("update jobs set updated = ? where id = ?", (time.time(), row))
+        time.sleep(POLL_SECONDS)
