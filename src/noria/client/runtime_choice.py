@@ -25,10 +25,14 @@ class RuntimeChoice:
     ----------
     name
         The runtime of all calls; None while each call may choose.
+    given
+        The option ``runtime``, unless it is a name.
     options
         What the capture needs of the executor's other options.
     packages, bundle
         The names and the archive of the packages that are sent with each function; empty if there are none.
+    own
+        The user's own packages among them.
 
     Raises
     ------
@@ -48,9 +52,10 @@ class RuntimeChoice:
         is_seeded: bool = False,
     ) -> None:
         self.name: str | None = None
+        self.given = runtime if isinstance(runtime, Runtime) else None
         self.bundle = b""
         self.options = Options(setup=setup, is_seeded=is_seeded)
-        self._own: frozenset[str] = frozenset()
+        self.own: frozenset[str] = frozenset()
         self._guest = STANDARD.with_folder() if has_folder else STANDARD
         if runtime is not None:
             self.fix(runtime.name if isinstance(runtime, Runtime) else pinned(str(runtime)).name)
@@ -64,7 +69,7 @@ class RuntimeChoice:
             packed = bundle(names, self._guest)
             self.bundle = packed.data
             self._guest = packed.guest
-            self._own = packed.own
+            self.own = packed.own
             if packed.guest.is_science:
                 self.name = self.select(f"package {', '.join(names)}", SCIENCE.runtime)
 
@@ -97,7 +102,7 @@ class RuntimeChoice:
         """Capture a function together with the packages and the setup, or raise `CannotTravel`."""
         guest = self._guest
         # A package that is not loaded has no state, so the call can import it.
-        if loaded := self._own and frozenset(name for name in self._own if name in sys.modules):
+        if loaded := self.own and frozenset(name for name in self.own if name in sys.modules):
             guest = replace(guest, packages=guest.packages - loaded, own=loaded)
         first = (MOUNT, (self.bundle,)) if self.bundle else None
         return capture(function, guest, first=first, options=self.options, caller=caller)

@@ -189,6 +189,11 @@ class CapturedFunction:
         return [buffer.data for buffer in self._graph.buffers.numbers]
 
     @property
+    def computes_names(self) -> bool:
+        """Whether a text among the arguments may bring the global or the module that it names."""
+        return self._graph.has_lookups
+
+    @property
     def is_incomplete(self) -> bool:
         """Whether the scientific runtime needs another snapshot than this one."""
         graph = self._graph

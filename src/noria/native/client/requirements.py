@@ -145,6 +145,11 @@ class Packages:
             found = self._resolved[tops] = self._resolve(tops)
         return found.requirements
 
+    def possible(self, tops: Iterable[str]) -> Requirements:
+        """Return what `resolve` would if this process had loaded every installed optional dependency."""
+        self._folders = self._folders or _folders()
+        return self._resolve(self.modules.union(tops), takes_all=True).requirements
+
     # ------------------------------------------------------------ the option
 
     def _add(self, word: str) -> frozenset[str]:
@@ -215,14 +220,14 @@ class Packages:
 
     # ------------------------------------------------------------ the walk
 
-    def _resolve(self, tops: frozenset[str]) -> _Resolved:
+    def _resolve(self, tops: frozenset[str], *, takes_all: bool = False) -> _Resolved:
         origins = {top: self.origin(top) for top in tops}
         roots = {
             one.name: one for top in tops if origins[top] is not Origin.OWN for one in self._providers(top)
         }
         known = {name: self._as_named(one) for name, one in _by_name(self._folders).items()} | roots
         _warn_of_system_names(roots.values())
-        walk = _Walk(known, [*parse_all(roots), *self._with_extras])
+        walk = _Walk(known, [*parse_all(roots), *self._with_extras], takes_all=takes_all)
         reached = [walk.reached(platform) for platform in PLATFORMS]
         if walk.exact:
             reached = [walk.reached(platform) for platform in PLATFORMS]
@@ -253,10 +258,11 @@ class _Walk:
         the miner, which reads them in the index's build.
     options
         The modules of optional dependencies, and whether each is loaded. A loaded one counts as required,
-        because it may change a library's results.
+        because it may change a library's results. With `takes_all`, every installed one counts.
     """
 
-    def __init__(self, known: dict[str, Installed], roots: list[Requirement]) -> None:
+    def __init__(self, known: dict[str, Installed], roots: list[Requirement], *, takes_all: bool) -> None:
+        self._takes_all = takes_all
         self._known = known
         self._roots = roots
         self._root_names = {normalised(root.name) for root in roots}
@@ -286,7 +292,7 @@ class _Walk:
             elif applies(each, _extras_for_users(each), [platform]):
                 loaded = {module: _is_loaded(module) for module in other.modules}
                 self.options |= loaded
-                if any(loaded.values()):
+                if self._takes_all or any(loaded.values()):
                     found += parse_all([f"{each.name}[{','.join(each.extras)}]"])
         return found
 

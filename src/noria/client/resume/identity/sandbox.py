@@ -1,0 +1,133 @@
+"""Identify calls in the sandbox by the input that each would have as an executor's first and only unit."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from typing import Any, Final, NamedTuple
+
+from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.resume.identity.encodings import Encodings
+from noria.client.resume.identity.fingerprint import Fingerprint, digest_of, seed_of
+from noria.client.resume.identity.plain import plain
+from noria.client.resume.identity.sources import Layout, packages_in
+from noria.client.resume.identity.steps import Outline
+from noria.primitives.hashes import blake3
+from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.functions import STANDARD, Call, CapturedFunction
+from noria.work.guest.decoder import decode
+from noria.work.guest.kinds import UnencodableValue
+from noria.work.runtimes import pinned
+
+REMEMBERED_MAX: Final = 64
+
+
+class SandboxIdentities:
+    """The `Identities` of an `Executor` or a `LocalExecutor`. Create it before a call fixes the runtime."""
+
+    def __init__(self, sandbox: SandboxCalls) -> None:
+        choice = copy.copy(sandbox.choice)
+        # Python adds this cache to a class when it first copies an instance.
+        choice.options = replace(choice.options, ignored_attribute="__slotnames__")
+        self._choice = choice
+        self._layout = Layout()
+        self._options = seed_of(sandbox.streams)
+        if choice.bundle:
+            self._options |= packages_in(choice.bundle, choice.own, self._layout)
+
+    def of(self, fn: Callable[..., Any]) -> SandboxIdentity:
+        """Copy a function as it is now."""
+        try:
+            return SandboxIdentity(self._choice.capture(fn), self._fingerprint)
+        except UnencodableValue as error:
+            # The serialiser's frames would not help the user.
+            raise error.with_traceback(None) from None
+
+    def _fingerprint(self, runtime: str, function: Outline, arguments: Outline) -> Fingerprint:
+        given = self._choice.given
+        program = given.program_id if given else _program_id(runtime)
+        layout = self._layout | function.layout | arguments.layout
+        around = self._options | Fingerprint({"the runtime": program}) | layout.fingerprint()
+        return around | function.fingerprint | arguments.fingerprint
+
+
+class _Function(NamedTuple):
+    outline: Outline
+    key: bytes
+
+
+class SandboxIdentity:
+    """The `Identity` of a function in the sandbox."""
+
+    def __init__(
+        self, captured: CapturedFunction, fingerprint: Callable[[str, Outline, Outline], Fingerprint]
+    ) -> None:
+        self.name = captured.name
+        self._captured = captured
+        self._fingerprint = fingerprint
+        self._shared = {id(one) for one in captured.objects}
+        self._functions: dict[bytes, _Function] = {}
+        """By the head of the input. The arguments may choose another runtime."""
+        self._arguments: dict[object, tuple[Outline, Fingerprint]] = {}
+        self._plain: dict[bool, Fingerprint] = {}
+        self._omitted = Fingerprint({})
+        if captured.is_incomplete and captured.runtime == STANDARD.runtime:
+            # Another call may move this one to the scientific runtime, where more of its code travels.
+            with suppress(UnencodableValue, ArchiveTooLarge):
+                self._omitted = self._read(captured.for_science().call())[1]
+        self._key, self._plain[False] = self._read(captured.call())
+
+    def call(self, args: Sequence[Any], kwargs: Mapping[str, Any], /) -> tuple[bytes, Fingerprint]:
+        """Return the digest of a call's arguments, and its fingerprint."""
+        found = plain(args, kwargs, self._shared)
+        if found is None:
+            return self._encode(args, kwargs)
+        fingerprint = self._plain.get(found.has_numpy)
+        if fingerprint is None or self._captured.computes_names:
+            fingerprint = self._plain[found.has_numpy] = self._encode(args, kwargs)[1]
+        return blake3(self._key + found.digest), fingerprint
+
+    def refresh(self) -> None:
+        """Forget the settings that NumPy's numbers have brought. All other state is read for each call."""
+        self._plain.pop(True, None)
+
+    def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[bytes, Fingerprint]:
+        try:
+            return self._read(self._captured.call(args, kwargs))
+        except UnencodableValue as error:
+            raise error.with_traceback(None) from None
+
+    def _read(self, call: Call) -> tuple[bytes, Fingerprint]:
+        head, *buffers, part = call.pieces
+        sizes = ()
+        if call.runtime != STANDARD.runtime:
+            sizes, (part,), *_ = decode(part[:-4])
+        encodings = Encodings(buffers, sizes)
+        if head not in self._functions:
+            _, steps, data = decode(head[12 : 12 + int.from_bytes(head[8:12])])
+            entry = encodings.content(data)
+            outline = Outline(steps, entry, encodings, call.code.function)
+            self._functions[head] = _Function(outline, outline.key(entry))
+        function = self._functions[head]
+
+        _, steps, data = decode(part)
+        values = encodings.content(data)
+        shape = head, digest_of(steps), values.references
+        # Equal steps may name buffers with other contents.
+        known = None if steps and len(buffers) >= call.shared else self._arguments.get(shape)
+        if known is None:
+            outline = Outline(steps, values, encodings, call.code.arguments[0], function.outline)
+            known = outline, self._fingerprint(call.runtime, function.outline, outline) | self._omitted
+            if len(self._arguments) >= REMEMBERED_MAX:
+                self._arguments.clear()
+            self._arguments[shape] = known
+        outline, fingerprint = known
+        return blake3(function.key + outline.key(values)), fingerprint
+
+
+@cache
+def _program_id(runtime: str) -> bytes:
+    return bytes(pinned(runtime).program_id)

@@ -1,0 +1,173 @@
+"""Divide the steps of a sandbox unit among the key and the parts of the fingerprint.
+
+Every step counts in exactly one place. The choice of that place decides only how a change is named.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from noria.client.resume.identity.encodings import Content, Encodings
+from noria.client.resume.identity.fingerprint import (
+    ENV,
+    INITIALIZER,
+    NORIA,
+    STATE,
+    STRUCTURE,
+    Parts,
+    digest_of,
+    part_name,
+)
+from noria.client.resume.identity.sources import Layout, syntax_of
+from noria.work.guest.container import (
+    ATTRIBUTE,
+    CALL,
+    CLASS,
+    DEFAULTS,
+    FILL,
+    FUNCTION,
+    GLOBAL,
+    IMPORT,
+    MODULE,
+    Step,
+)
+
+KEY: Final = "key"
+HELPERS_MODULE: Final = "noria_calls"
+BUNDLE: Final = "bundle"
+OF_AN_OPTION: Final = {"set_environment": ENV, "initialized": INITIALIZER, "mount": BUNDLE}
+"""The helpers that apply an executor's options."""
+
+
+class Outline:
+    """The steps of a function, or those that a call's arguments add to the outline `below`.
+
+    Parameters
+    ----------
+    last
+        The callable, or the arguments.
+    code
+        The functions and classes that the steps rebuild, by step number.
+
+    Attributes
+    ----------
+    fingerprint, layout
+        They cover the steps that are not in `key`, except the one that mounts the executor's packages.
+    """
+
+    def __init__(
+        self,
+        steps: Sequence[Step],
+        last: Content,
+        encodings: Encodings,
+        code: Mapping[int, object],
+        below: Outline | None = None,
+    ) -> None:
+        self.layout = Layout()
+        self._steps: list[Step] = [*(below._steps if below else ()), *steps]
+        self._owners: dict[int, str] = dict(below._owners) if below else {}
+        """The part of each step."""
+        self._names: dict[int, object] = dict(below._names) if below else {}
+        """What stands for each step's number."""
+        self._counts: Counter[object] = Counter(below._counts if below else ())
+        self._contents: dict[int, Content] = {}
+        for number, step in enumerate(steps, len(self._steps) - len(steps)):
+            self._contents[number] = self._content(step, encodings)
+            self._name_definition(number, step, code.get(number))
+        roots = self._without_initializer(last.references)
+        self._assign_data(roots)
+
+        parts = Parts()
+        for number, content in self._contents.items():
+            owner = self._owners[number]
+            parts[owner].append((content.digest, [self._names[one] for one in content.references]))
+            if owner != KEY:
+                parts[STRUCTURE].append(owner)
+        self._data = digest_of((parts.pop(KEY, []), [self._names[one] for one in roots]))
+        parts.pop(BUNDLE, None)
+        self.fingerprint = parts.fingerprint()
+
+    def key(self, last: Content) -> bytes:
+        """Hash the callable or the arguments. Any value with the references of the first can be given."""
+        return digest_of((self._data, last.digest))
+
+    def _content(self, step: Step, encodings: Encodings) -> Content:
+        kind = step[0]
+        if kind == FUNCTION:
+            _, home, name, qualified, inner, file, line, text, variables, cells = step
+            syntax = self._source(home, file, line, text)
+            return Content(digest_of((kind, name, qualified, inner, syntax, variables)), (home, *cells))
+        if kind == MODULE and step[1] == "__main__":
+            self.layout.files.append(step[2])
+            return Content(digest_of(step[:2]), ())
+        if kind == CALL:
+            return encodings.content(step[1])
+        if kind in (FILL, DEFAULTS, GLOBAL):
+            value = encodings.content(step[-1])
+            return Content(digest_of((kind, step[2:-1], value.digest)), (step[1], *value.references))
+        if kind in (ATTRIBUTE, CLASS):
+            return Content(digest_of((kind, step[2:])), (step[1],))
+        return Content(digest_of(step), ())
+
+    def _source(self, home: int, file: str, line: int, text: str) -> bytes:
+        if self._steps[home][1] == HELPERS_MODULE:
+            return syntax_of(text).digest
+        self.layout.lines.append(line)
+        self.layout.files.append(file)
+        return self.layout.add_source(text)
+
+    def _name_definition(self, number: int, step: Step, made: object) -> None:
+        """Give a step its part, if it defines something that has a name."""
+        kind = step[0]
+        if kind in (MODULE, IMPORT):
+            self._own(number, STATE, self._contents[number].digest)
+            if kind == IMPORT:
+                self.layout.names.add(step[2])
+        elif kind == FUNCTION and self._steps[step[1]][1] == HELPERS_MODULE:
+            self._own(number, OF_AN_OPTION.get(step[2], NORIA), step[2])
+        elif kind == FUNCTION:
+            self._own(number, part_name("function", self._steps[step[1]][1], step[3]))
+        elif isinstance(made, type):
+            self._own(number, part_name("class", made.__module__, made.__qualname__))
+        elif kind == GLOBAL:
+            self._own(number, part_name("global", self._steps[step[1]][1], step[2]))
+
+    def _own(self, number: int, owner: str, detail: object = None) -> None:
+        self._owners[number] = owner
+        self._names[number] = owner, detail, self._counts[owner, detail]
+        self._counts[owner, detail] += 1
+
+    def _without_initializer(self, roots: tuple[int, ...]) -> tuple[int, ...]:
+        """Take the `functools.partial` that runs the initializer out of the key. The function comes last."""
+        if len(roots) == 1 and roots[0] not in self._owners:
+            references = self._contents[roots[0]].references
+            if INITIALIZER in map(self._owners.get, references[1:2]):
+                self._own(roots[0], INITIALIZER, "wrapper")
+                return references[-1:]
+        return roots
+
+    def _assign_data(self, roots: tuple[int, ...]) -> None:
+        """Give each connected group of the other steps to what holds it, or else to what it fills in."""
+        free = [number for number in self._contents if number not in self._owners]
+        claims = [(root, KEY) for root in roots]
+        fills = []
+        neighbours = defaultdict(list)
+        for number, content in self._contents.items():
+            for other in content.references:
+                if number in self._owners:
+                    claims.append((other, self._owners[number]))
+                elif other not in self._owners:
+                    neighbours[number].append(other)
+                    neighbours[other].append(number)
+                elif self._owners[other] not in (STATE, NORIA):
+                    fills.append((number, self._owners[other]))
+        for start, owner in (*claims, *fills, *((number, STATE) for number in free)):
+            waiting = [start]
+            while waiting:
+                if (number := waiting.pop()) not in self._owners:
+                    self._owners[number] = owner
+                    waiting += neighbours[number]
+        for number in free:
+            self._own(number, self._owners[number], "data")

@@ -1,0 +1,1 @@
+"""The keys and fingerprints of native calls. See `noria.client.resume.identity`."""

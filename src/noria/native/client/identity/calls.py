@@ -1,0 +1,216 @@
+"""Identify native calls by the payload that each would have as an executor's first and only unit."""
+
+from __future__ import annotations
+
+import copy
+import io
+import marshal
+import os
+import re
+import sys
+import zipfile
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from noria.client.resume.identity.fingerprint import (
+    ENV,
+    INITIALIZER,
+    NORIA,
+    Fingerprint,
+    Parts,
+    digest_of,
+    seed_of,
+)
+from noria.client.resume.identity.plain import plain
+from noria.native.bootstrap import misses
+from noria.native.client import reports
+from noria.native.client.bootstrap import packed_bootstrap
+from noria.native.client.functions import PYTHON, name_of
+from noria.native.client.identity.images import fingerprint_of, value_of
+from noria.native.client.identity.writer import code_digest
+from noria.native.client.image import stages
+from noria.native.client.image.build import Builder, Image
+from noria.native.client.pickling import Parcel
+from noria.primitives.hashes import blake3
+
+if TYPE_CHECKING:
+    from noria.native.client.backend import NativeCalls
+
+REMEMBERED_MAX: Final = 256
+PYC_HEADER_BYTES: Final = 16
+
+
+class NativeIdentities:
+    """The `Identities` of a `NativeExecutor`."""
+
+    def __init__(self, native: NativeCalls) -> None:
+        self.builder = native._builder
+        self._env = Fingerprint({ENV: digest_of(native.limits.env)} if native.limits.env else {})
+        self._options = self._env | seed_of(native.streams)
+        self._options |= Fingerprint({"the version of Python": digest_of(PYTHON)})
+        self._roots: list[Any] = []
+        if self.builder.initializer is not None:
+            digest, self._roots = value_of(self.builder.initializer)
+            self._options |= Fingerprint({INITIALIZER: digest})
+        self._packages: dict[Hashable, Fingerprint] = {}
+        self._images: dict[Hashable, Fingerprint] = {}
+
+    def of(self, fn: Callable[..., Any]) -> NativeIdentity:
+        """Copy a function as it is now."""
+        return NativeIdentity(fn, self)
+
+    def command(self) -> CommandIdentity:
+        """Return the identity of all commands. Their words are its arguments."""
+        return CommandIdentity(self._env)
+
+    def fingerprint(self, image: Image, roots: list[Any]) -> Fingerprint:
+        """Hash an image with the options. `roots` is the code that the function and arguments refer to."""
+        roots = [*self._roots, *roots]
+        numbers = tuple(image.reach.numbers[id(root)] for root in roots)
+        key = _bytes_digest(image, image.pieces), numbers, frozenset(image.reach.libraries)
+        if (found := self._images.get(key)) is None:
+            found = fingerprint_of(image, roots) | self._versions(image) | self._options | _bootstrap()
+            _remember(self._images, key, found)
+        return found
+
+    def _versions(self, image: Image) -> Fingerprint:
+        """Hash the packages. All optional ones count, so that importing one to plot is no change."""
+        needs = image.needs
+        tops = image.reach.libraries | needs.imported.libraries
+        tops = tops.union(*(packed.imports for packed in needs.packed.values()))
+        tops -= sys.stdlib_module_names | {"noria", "cloudpickle"}
+        key = frozenset(tops), needs.requirements
+        if (found := self._packages.get(key)) is None:
+            lines = set(needs.requirements.packages)
+            if lines:
+                lines.update(self.builder.origins.packages.possible(tops).packages)
+            parts = Parts()
+            for line in sorted(lines):
+                parts[f"the package {re.split('[=@]', line)[0]}"].append(line)
+            found = parts.fingerprint()
+            _remember(self._packages, key, found)
+        return found
+
+
+class _Brought(NamedTuple):
+    """What some arguments add to the image of their function."""
+
+    roots: list[Any]
+    """Their ids are in a key, so they must stay."""
+    state: bytes
+    fingerprint: Fingerprint
+
+
+class NativeIdentity:
+    """The `Identity` of a native function."""
+
+    def __init__(self, fn: Callable[..., Any], identities: NativeIdentities) -> None:
+        self.name = name_of(fn)
+        self._identities = identities
+        self._parcel = Parcel(fn, self.name, identities.builder.origins)
+        self._function = value_of(self._parcel)
+        self._image = self._builder().build([self._parcel])
+        self._fingerprint = identities.fingerprint(self._image, self._function.roots)
+        self._computes_names = not stages.LOCATORS.isdisjoint(self._image.reach.names)
+        self._plain = {False: self._fingerprint}
+        self._brought: dict[Hashable, _Brought] = {}
+        self._current: set[Hashable] = set()
+
+    def call(self, args: Sequence[Any], kwargs: Mapping[str, Any], /) -> tuple[bytes, Fingerprint]:
+        """Return the digest of a call's arguments, and its fingerprint."""
+        found = plain(args, kwargs)
+        if found is None:
+            parcel = self._pickled(args, kwargs)
+            digest, roots = value_of(parcel)
+            return blake3(self._function.digest + digest), self._fingerprint_with(parcel, roots)
+        fingerprint = self._plain.get(found.has_numpy)
+        if fingerprint is None or self._computes_names:
+            fingerprint = self._fingerprint_with(self._pickled(args, kwargs), [])
+            self._plain[found.has_numpy] = fingerprint
+        return blake3(self._function.digest + found.digest), fingerprint
+
+    def refresh(self) -> None:
+        """Let the next calls read the code among their arguments again."""
+        self._current.clear()
+        self._plain.pop(True, None)
+
+    def _builder(self) -> Builder:
+        builder = copy.copy(self._identities.builder)
+        builder.forget()
+        return builder
+
+    def _pickled(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Parcel:
+        what = f"an argument of {self.name}"
+        return Parcel((tuple(args), dict(kwargs)), what, self._identities.builder.origins)
+
+    def _fingerprint_with(self, parcel: Parcel, roots: list[Any]) -> Fingerprint:
+        image = self._image
+        notes = parcel.notes
+        paths = {path for path in notes.paths if path.startswith("/")}
+        names = stages.computed_names([parcel], image.reach, image.plan, with_code=False)
+        if not (roots or paths) and image.holds(parcel):
+            return self._fingerprint
+        returned = [(blake3(one.data), one.packages) for one in notes.pickles]
+        key = *map(id, roots), *returned, *map(frozenset, (notes.imports, notes.loggers, paths, names))
+        known = self._brought.get(key)
+        if known is not None and key in self._current:
+            return known.fingerprint
+        # An extension shows a change without copying the function's data again.
+        extended = self._builder().extend(image, [self._parcel], parcel)
+        is_on_top = extended.kept is image.kept
+        added = [extended.pieces[0], *extended.passing[len(image.passing) :]]
+        state = _bytes_digest(extended, added if is_on_top else extended.pieces)
+        if known is None or known.state != state:
+            whole = self._builder().build([self._parcel, parcel])
+            now = self._identities.fingerprint(whole, [*self._function.roots, *roots])
+            # A map keeps the function's own state as it was.
+            known = _Brought(roots, state, self._fingerprint | now)
+            _remember(self._brought, key, known)
+        # Code among the arguments may import what the other arguments name.
+        if self._computes_names or stages.LOCATORS.isdisjoint(extended.reach.names):
+            self._current = {*self._current, key} & self._brought.keys()
+        else:
+            self._brought.pop(key, None)
+        return known.fingerprint
+
+
+class CommandIdentity:
+    """The `Identity` of commands."""
+
+    name = "command"
+
+    def __init__(self, env: Fingerprint) -> None:
+        self._env = env
+
+    def call(self, args: Sequence[Any], kwargs: Mapping[str, Any], /) -> tuple[bytes, Fingerprint]:
+        """Return the digest of a command's words, and its fingerprint."""
+        return digest_of(list(map(os.fsencode, args))), self._env
+
+    def refresh(self) -> None:
+        """Do nothing, because words hold no code."""
+
+
+def is_covered(log: bytes) -> bool:
+    """Whether a call has used only what its fingerprint covers. After a miss it may run spare source."""
+    return all(kind != misses.RUN_AGAIN for kind, _, _ in reports.misses(log))
+
+
+def _bytes_digest(image: Image, pieces: Sequence[bytes]) -> bytes:
+    """Hash some pieces of an image as they are, with what travels beside them."""
+    carried = image.carried
+    settings = carried and (carried.sink.chunks, [image.reach.numbers[id(root)] for root in carried.roots])
+    return digest_of((list(map(blake3, pieces)), settings, image.argv, image.needs.requirements.packages))
+
+
+def _remember(known: dict[Hashable, Any], key: Hashable, value: object) -> None:
+    if len(known) >= REMEMBERED_MAX:
+        known.clear()
+    known[key] = value
+
+
+@cache
+def _bootstrap() -> Fingerprint:
+    with zipfile.ZipFile(io.BytesIO(packed_bootstrap()[4:])) as archive:
+        code = {name: marshal.loads(archive.read(name)[PYC_HEADER_BYTES:]) for name in archive.namelist()}
+    return Fingerprint({NORIA: digest_of({name: code_digest(one) for name, one in code.items()})})

@@ -1,0 +1,150 @@
+"""Read the client's own pickles as a graph of calls. Nothing that they name is imported or run."""
+
+from __future__ import annotations
+
+import io
+import pickle
+from collections.abc import Iterable, Sequence
+from contextvars import ContextVar
+from functools import cache
+from typing import Any, Final
+
+from noria.native.bootstrap import copies, modules, rebuild, references
+
+
+def name_of(function: Any) -> str:
+    """Return the name under which a pickle refers to a function."""
+    return f"{function.__module__}:{function.__qualname__}"
+
+
+SENT: Final = name_of(references.sent)
+MAKE_COPY: Final = name_of(copies.make_copy)
+MAKE_CLASS: Final = name_of(rebuild.make_class)
+MAKE_FUNCTION: Final = name_of(rebuild.make_function)
+GIVING_CLASSES: Final = frozenset({SENT, MAKE_CLASS, name_of(rebuild.find), name_of(modules.absent)})
+FILLING: Final = frozenset(
+    map(
+        name_of,
+        (
+            *(rebuild.put_attribute, rebuild.put_attributes, rebuild.put_dictionary, rebuild.fill),
+            *(rebuild.fill_cache, rebuild.register_subclasses),
+        ),
+    )
+)
+"""These change only their first argument."""
+PUT_VARIABLE: Final = name_of(copies.put_variable)
+NOTHING: Final = name_of(rebuild.nothing)
+SAME: Final = name_of(rebuild.same)
+
+
+class Node:
+    """The result of a call in a pickle.
+
+    Attributes
+    ----------
+    maker
+        The name of the function, or its node.
+    edits
+        What the pickle does to the result afterwards, in order.
+    """
+
+    __slots__ = ("arguments", "edits", "maker")
+
+    def __init__(self, maker: Node | str, arguments: tuple[Any, ...]) -> None:
+        self.maker = maker
+        self.arguments = arguments
+        self.edits: list[tuple[Any, ...]] = []
+        _GRAPH.get().nodes.append(self)
+
+    def __call__(self, *arguments: Any) -> Node:
+        """Record a call of this result."""
+        return Node(self, arguments)
+
+    def __setstate__(self, state: object) -> None:
+        self.edits.append(("state", state))
+
+    def __setitem__(self, key: object, value: object) -> None:
+        self.edits.append(("item", key, value))
+
+    def extend(self, items: Iterable[object]) -> None:
+        """Record the items of a list."""
+        self.edits.append(("items", *items))
+
+
+class Symbol(type):
+    """Stands for a name, or for a node that may be a class. `pickle` makes instances only of real classes."""
+
+    meaning: Node | str
+
+    def __call__(cls, *arguments: Any) -> Any:
+        """Record a call."""
+        return _GRAPH.get().call(cls.meaning, arguments)
+
+
+class Graph:
+    """What some pickles would do in a jail, each of which continues the memo of the one before.
+
+    Attributes
+    ----------
+    values
+        The result of each pickle.
+    nodes
+        All calls in their order, except those that fill in an object or a module.
+    variables
+        Each module's node with a name and a value, in their order.
+    """
+
+    def __init__(self, pickles: Sequence[bytes]) -> None:
+        self.nodes: list[Node] = []
+        self.variables: list[tuple[Any, ...]] = []
+        unpickler = _Unpickler(io.BytesIO(b"".join(pickles)))
+        token = _GRAPH.set(self)
+        try:
+            self.values = [unpickler.load() for _ in pickles]
+        finally:
+            _GRAPH.reset(token)
+
+    def call(self, maker: Node | str, arguments: tuple[Any, ...]) -> Any:
+        """Record a call, and return what stands for its result."""
+        if maker == NOTHING:
+            return None
+        if maker == SAME:
+            return arguments[0]
+        if maker == "_operator:getitem" and tuple(map(type, arguments)) == (tuple, int):
+            # A layer orders its steps in this way.
+            return arguments[0][arguments[1]]
+        if maker == PUT_VARIABLE:
+            self.variables.append(arguments)
+            return None
+        if maker in FILLING and type(target := meaning_of(arguments[0])) is Node:
+            target.edits.append((maker, *arguments[1:]))
+            return None
+        node = Node(maker, arguments)
+        return _symbol(node) if maker in GIVING_CLASSES else node
+
+
+_GRAPH: Final[ContextVar[Graph]] = ContextVar("graph")
+
+
+def meaning_of(value: Any) -> Any:
+    """Return the node or the name behind a symbol, and any other value as it is."""
+    return value.meaning if type(value) is Symbol else value
+
+
+class _Unpickler(pickle.Unpickler):
+    def find_class(self, module: str, name: str, /) -> Symbol:
+        return _named(f"{module}:{name}")
+
+    def persistent_load(self, path: Any, /) -> Any:
+        return path
+
+
+def _new(kind: Symbol, /, *arguments: object, **named: object) -> Node:
+    return Node("new", (kind, arguments, tuple(named.items())))
+
+
+def _symbol(meaning: Node | str) -> Symbol:
+    return Symbol("symbol", (), {"meaning": meaning, "__new__": _new, "__slots__": ()})
+
+
+_named: Final = cache(_symbol)

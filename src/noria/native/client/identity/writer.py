@@ -1,0 +1,154 @@
+"""Describe a graph of nodes in a way that depends on its contents, and not on the process that pickled it."""
+
+from __future__ import annotations
+
+import marshal
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
+from itertools import chain, islice
+from types import CodeType
+from typing import Any, Final
+
+from noria.client.resume.identity.fingerprint import Parts, digest_of
+from noria.native.client.identity.nodes import Node, Symbol, meaning_of
+from noria.primitives.hashes import blake3
+from noria.work.guest.encoder import SCALARS
+
+SMALL: Final = SCALARS - {bytes}
+VALUES: Final = frozenset(
+    {
+        *("numpy:dtype", "numpy._core.multiarray:scalar", "numpy.core.multiarray:scalar"),
+        *("importlib:import_module", "marshal:loads", "builtins:complex", "builtins:range"),
+    }
+)
+"""Whether equal results of these are one object depends on the history of the process."""
+SKETCH_DEPTH: Final = 8
+SKETCH_ITEMS: Final = 512
+
+
+class Writer:
+    """Writes each mutable object once, into the part of what reaches it first, and elsewhere its number.
+
+    Parameters
+    ----------
+    owners
+        The parts of the nodes that have their own.
+
+    Attributes
+    ----------
+    nodes
+        The nodes that have been reached, in that order.
+    """
+
+    def __init__(self, owners: Mapping[Node, str]) -> None:
+        self.parts = Parts()
+        self.nodes: dict[Node, None] = {}
+        self._owners = owners
+        self._owner = ""
+        self._counts: Counter[tuple[str, bool]] = Counter()
+        self._known: dict[int, tuple[object, object]] = {}
+        """What stands for each object, by its id. The object stays, so that no other gets this id."""
+        self._waiting: deque[tuple[str, object]] = deque()
+
+    def write(self, owner: str, value: object) -> None:
+        """Add a value to a part, with all that it leads to."""
+        self._owner = owner
+        self.parts[owner].append(self._token(value))
+        while self._waiting:
+            self._owner, inner = self._waiting.popleft()
+            self.parts[self._owner].append(self._digest(inner))
+
+    def _token(self, value: Any) -> object:
+        if type(value) in SMALL:
+            return value
+        if type(value) is Symbol:
+            value = value.meaning
+            if type(value) is str:
+                return [value]
+        if id(value) not in self._known:
+            self._known[id(value)] = self._new_token(value), value
+        return self._known[id(value)][0]
+
+    def _new_token(self, value: Any) -> object:
+        kind = type(value)
+        if kind is Node:
+            self.nodes[value] = None
+        if kind in (tuple, bytes, frozenset) or (kind is Node and value.maker in VALUES):
+            return self._digest(value)
+        own = self._owners.get(value) if kind is Node else None
+        place = own or self._owner, own is None
+        self._counts[place] += 1
+        self._waiting.append((place[0], value))
+        return *place, self._counts[place]
+
+    def _digest(self, value: Any) -> bytes:
+        kind = type(value)
+        if kind is bytes or kind is bytearray:
+            return digest_of((kind.__name__, blake3(bytes(value))))
+        if kind is set or kind is frozenset:
+            items = list(value) if all(map(_has_fixed_hash, value)) else sorted(value, key=self._sketch)
+        else:
+            items = list(_inside(value))
+        if not SMALL.issuperset(map(type, items)):
+            items = list(map(self._token, items))
+        return digest_of((kind.__name__, items))
+
+    def _sketch(self, value: Any) -> bytes:
+        """Return a key that orders the members of a set. A tie can only make equal sets look different."""
+        if type(value) in SCALARS:
+            return marshal.dumps(value, 2)
+        found: list[object] = []
+        level = [value]
+        for _ in range(SKETCH_DEPTH):
+            below: list[object] = []
+            for one in map(meaning_of, level):
+                kind = type(one)
+                if kind in SCALARS or kind is bytearray:
+                    found.append(one)
+                elif kind is set or kind is frozenset:
+                    found.append(sorted(marshal.dumps(item, 2) for item in one if type(item) in SCALARS))
+                elif kind is Node and one in self._owners:
+                    found.append(self._owners[one])
+                else:
+                    below += islice(_inside(one), SKETCH_ITEMS - len(below))
+            level = below
+        return digest_of(found)
+
+
+def code_digest(code: CodeType) -> bytes:
+    """Hash bytecode without its file and its positions."""
+    counts = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags
+    names = (
+        code.co_name,
+        code.co_qualname,
+        code.co_names,
+        code.co_varnames,
+        code.co_freevars,
+        code.co_cellvars,
+    )
+    return digest_of((code.co_code, code.co_exceptiontable, counts, names, _constant(code.co_consts)))
+
+
+def _constant(value: Any) -> object:
+    kind = type(value)
+    if kind is CodeType:
+        return [code_digest(value)]
+    if kind is tuple:
+        return tuple(map(_constant, value))
+    if kind is slice:
+        return ["slice", _constant((value.start, value.stop, value.step))]
+    # `marshal` sorts a frozen set, here as in the payload.
+    return value
+
+
+def _inside(value: Any) -> Iterable[Any]:
+    if type(value) is Node:
+        return value.maker, value.arguments, *value.edits
+    return chain.from_iterable(value.items()) if type(value) is dict else iter(value)
+
+
+def _has_fixed_hash(value: Any) -> bool:
+    """Whether a value has one hash in all processes. A set of such values has an order that code can see."""
+    if type(value) in (tuple, frozenset):
+        return all(map(_has_fixed_hash, value))
+    return type(value) in (int, bool, float) and value == value
