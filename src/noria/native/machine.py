@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
@@ -18,12 +18,14 @@ from typing import Final, Protocol
 from noria._core import MachineFailure
 from noria.native.calls import MEMORY_BYTES_MIN, Call
 from noria.native.jail import worker
+from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
 from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folder
 from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.native.jail.view import View
 from noria.native.jail.watch import Storage, Watch, out_of_memory
+from noria.native.outputs import split_result, with_checkpoint
 from noria.native.programs import add_programs
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.files.manifest import EMPTY_FOLDER
@@ -202,7 +204,8 @@ class Machine:
         run = Run()
         length = 4 + int.from_bytes(payload[:4], "little")
         bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
-        kind = owner, call.cores, call.memory_bytes, call.python, call.packages, call.env, bootstrap
+        runner = call.python, call.packages, call.env, call.checkpoint, bootstrap
+        kind = owner, call.cores, call.memory_bytes, runner
         with self._lock:
             if self._is_closed:
                 run.settle(MachineFailure("the machine has stopped running native calls"))
@@ -282,7 +285,7 @@ class Machine:
         with self._lock:
             self._retire(lane)
         if order is not None:
-            if not isinstance(outcome, Ended) or outcome.status != Status.OK:
+            if not isinstance(outcome, Ended) or not split_result(outcome.status, outcome.output)[1].entries:
                 with suppress(OSError):
                     order.spool.unlink()
             order.run.settle(outcome)
@@ -337,6 +340,20 @@ class Machine:
             raise MachineFailure(f"this machine has no command {name!r}: install it, or use --native-path")
         self._lay_out(lane, jail, order)
         exchange = Exchange(jail, call, order.on_log)
+        if not call.checkpoint:
+            return self._exchange(lane, jail, watch, order, exchange)
+        with CheckpointKeeper(jail, call.checkpoint, self.settings.storage_bytes) as keeper:
+            ended, is_reusable = self._exchange(lane, jail, watch, order, exchange)
+            if exchange.has_succeeded:
+                return ended, is_reusable
+            saved = keeper.salvage(order.spool, is_out_of_time=ended.status == Status.OUT_OF_FUEL)
+            output = ended.output if saved is None else with_checkpoint(ended.status, ended.output, saved)
+            return replace(ended, output=output, log=worker.clip(ended.log + keeper.notice)), False
+
+    def _exchange(
+        self, lane: _Lane, jail: Jail, watch: Watch, order: _Order, exchange: Exchange
+    ) -> tuple[Ended, bool]:
+        call = order.call
 
         def tick() -> None:
             order.run.check()

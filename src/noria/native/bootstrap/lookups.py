@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from noria.native.bootstrap import modules
 from noria.native.bootstrap.references import moved
+from noria.native.bootstrap.saves import reporting
 
 SOUGHT: Final = "noria: looked for "
 """Begins a line with a JSON list of glob patterns."""
@@ -91,7 +92,7 @@ class _Watched:
             raise
         if found is False:
             _note(_absent, positional, named)
-        return found
+        return reporting(found, positional, named) if self._pattern is _opened else found
 
     def __reduce__(self) -> str:
         return str(self._function.__name__)

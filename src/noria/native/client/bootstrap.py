@@ -13,7 +13,7 @@ PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
     "noria.native.bootstrap": (
-        "calls chunks copies layers lookups misses modules rebuild references results runner settings"
+        "calls chunks copies layers lookups misses modules rebuild references results runner saves settings"
     ),
     "noria.work": "object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",

@@ -8,6 +8,7 @@ import threading
 import time
 from collections import OrderedDict
 from concurrent.futures import CancelledError
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -21,7 +22,6 @@ from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_result, spooled
-from noria.primitives.concurrency.interpreter_exit import started_executor
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Wei
 from noria.work.runtimes.memory import total_memory_bytes
@@ -76,7 +76,6 @@ class LocalJob:
         self._pid = os.getpid()
         self._start = time.monotonic()
         self._end: float | None = None
-        self._pool = started_executor(self.workers)
         # Reentrant, because a finaliser may stop a unit while its thread holds the lock.
         self._changed = threading.Condition(threading.RLock())
         self._delivering = threading.Lock()
@@ -87,6 +86,11 @@ class LocalJob:
         self._running: dict[WorkUnit, Call] = {}
         self._is_closed = False
         self._units = self._done = self._fuel = 0
+        self._threads = [
+            threading.Thread(target=self._work, name="noria-call", daemon=True) for _ in range(self.workers)
+        ]
+        for thread in self._threads:
+            thread.start()
 
     def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
         """Queue a unit, or raise `RuntimeError` after `close`."""
@@ -96,20 +100,34 @@ class LocalJob:
             self._live[unit] = _Live(owner)
             self._waiting[unit] = split_input(unit.parts[0].data)[0]
             self._units += 1
-            self._start_waiting()
+            self._changed.notify_all()
 
-    def _start_waiting(self) -> None:
+    def _work(self) -> None:
+        self._own.is_worker = True
+        while self._serve_next():
+            pass
+
+    def _serve_next(self) -> bool:
+        """Run the oldest unit as soon as it fits. Return False once the job is over."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._has_room() or (self._is_closed and not self._live))
+            if not self._waiting:
+                return bool(self._live) or not self._is_closed
+            unit, call = self._waiting.popitem(last=False)
+            self._running[unit] = call
+        # A callback that exits must not take a worker with it.
+        with suppress(BaseException):
+            self._serve(unit)
+        return True
+
+    def _has_room(self) -> bool:
+        if (call := next(iter(self._waiting.values()), None)) is None:
+            return False
+        calls = [call, *self._running.values()]
+        cores = sum(each.cores for each in calls)
+        memory = sum(each.memory_bytes for each in calls)
         machine = self._machine.settings
-        while self._waiting and len(self._running) < self.workers:
-            unit, call = next(iter(self._waiting.items()))
-            calls = [call, *self._running.values()]
-            cores = sum(each.cores for each in calls)
-            memory = sum(each.memory_bytes for each in calls)
-            if self._running and (cores > machine.cores or memory > machine.memory_bytes):
-                return
-            if self._waiting.pop(unit, None) is not None:
-                self._running[unit] = call
-                self._pool.submit(self._serve, unit)
+        return not self._running or (cores <= machine.cores and memory <= machine.memory_bytes)
 
     def stop_unit(self, unit: WorkUnit) -> None:
         """Cancel a unit, even if it is running."""
@@ -123,7 +141,6 @@ class LocalJob:
             live.run.stop()
 
     def _serve(self, unit: WorkUnit) -> None:
-        self._own.is_worker = True
         spool = self._folder.path / f"spool-{threading.get_ident()}"
         try:
             try:
@@ -172,7 +189,6 @@ class LocalJob:
         with self._changed:
             del self._live[unit]
             self._running.pop(unit, None)
-            self._start_waiting()
             self._changed.notify_all()
         if spool is not None:
             spool.unlink(missing_ok=True)
@@ -207,6 +223,7 @@ class LocalJob:
             return
         with self._changed:
             self._is_closed = True
+            self._changed.notify_all()
             owners = [live.owner for live in self._live.values()] if cancel_queued else []
         for owner in reversed(owners):
             (owner.stop if stop_running else owner.cancel)()
@@ -220,7 +237,8 @@ class LocalJob:
             self._changed.wait_for(lambda: not self._live)
         with self._ending:
             if self._end is None:
-                self._pool.shutdown()
+                for thread in self._threads:
+                    thread.join()
                 self._machine.close()
                 self._folder.remove()
                 self._end = time.monotonic()

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from noria.native.bootstrap.saves import VARIABLE
 from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
 from noria.native.jail import worker
 from noria.native.jail.process import Jail, JailBroken
@@ -54,6 +55,7 @@ class Exchange:
         self._logged_bytes = 0
         self._since = self._checked = time.monotonic()
         self.is_running = False
+        self.has_succeeded = False
         self.milliseconds = 0
         self.log = b""
         self.spooled_bytes = 0
@@ -73,10 +75,13 @@ class Exchange:
 
     def run(self, payload: memoryview, cores: list[int], spool: Path) -> tuple[Status, bytes]:
         """Return the call's status and output, after which the jail is ready for the next call."""
+        checkpoint = self._call.checkpoint
+        env = dict(self._call.env) | ({VARIABLE: f"{worker.WORK}/{checkpoint}"} if checkpoint else {})
         # On this way the variables reach no command line, and affect neither bubblewrap nor the worker.
         fields = {
             "command": self._call.command,
-            "env": self._call.env,
+            "env": env,
+            "checkpoint": checkpoint or None,
             "cores": cores,
             "length": len(payload),
         }
@@ -102,7 +107,9 @@ class Exchange:
         self.is_running = False
         if frame[1] == worker.SUCCEEDED.encode():
             with spool.open("wb") as file:
-                return Status.OK, pack_output(stdout, self._receive_files(file))
+                files = self._receive_files(file)
+            self.has_succeeded = True
+            return Status.OK, pack_output(stdout, files)
         self._receive(worker.DONE)
         if frame[1] == worker.RAISED.encode():
             return Status.OK, pack_output(stdout, EMPTY_FOLDER)

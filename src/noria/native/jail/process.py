@@ -150,17 +150,22 @@ class Jail:
             raise JailBroken("the jail has sent too long a message")
         return kind, self._read(length)
 
+    def kill(self) -> bool:
+        """Kill all processes, and return whether they have died in time."""
+        self._process.kill()
+        self._socket.close()
+        ends = time.monotonic() + DEATH_SECONDS
+        while self.meter.processes() or not self._has_worker_died():
+            if time.monotonic() > ends:
+                return False
+            time.sleep(0.002)
+        return True
+
     def close(self) -> None:
         """Kill all processes, and remove the folder once they are dead."""
         with self._stack:
-            if self._meter is not None:
-                self._process.kill()
-                self._socket.close()
-                ends = time.monotonic() + DEATH_SECONDS
-                while self._meter.processes() or not self._has_worker_died():
-                    if time.monotonic() > ends:
-                        return
-                    time.sleep(0.002)
+            if self._meter is not None and not self.kill():
+                return
         with suppress(OSError):
             remove_folder(self.folder)
 

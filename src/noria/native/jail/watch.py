@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
+from noria.native.jail.checkpoints import COPIES
 from noria.native.jail.exchange import LimitReached
 from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import THREADS_MAX, TICK_SECONDS, Jail
@@ -101,7 +102,7 @@ class Watch:
         free = self._storage.free_bytes()
         if is_counting := now >= self._disk_due or free < self._safe_free_bytes:
             began = time.thread_time()
-            self._scratch_bytes = disk_bytes([self._jail.folder / name for name in SCRATCH])
+            self._scratch_bytes = disk_bytes([self._jail.folder / name for name in (*SCRATCH, COPIES)])
             self._disk_due = now + PAUSE_FACTOR * (time.thread_time() - began)
             if self._scratch_bytes >= TOO_MUCH:
                 raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)

@@ -101,11 +101,12 @@ def receive(channel: socket.socket, length: int) -> bytes:
 
 
 def link_files(folder: str = "") -> None:
-    """Give the working folder a link to each of the call's files."""
+    """Give the working folder a link to each of the call's files, except the checkpoint that it has."""
     for entry in os.scandir(f"{FILES}/{folder}"):
         path = folder + entry.name
         if not entry.is_dir():
-            os.symlink(entry.path, path)
+            with suppress(FileExistsError):
+                os.symlink(entry.path, path)
         elif path != ".noria":
             os.mkdir(path)
             link_files(path + "/")
@@ -323,9 +324,8 @@ class Worker:
                 self.pass_payload(order["length"])
             code = self.follow()
             code = SUCCEEDED if order["command"] and code == 0 else code
-            paths = sorted(
-                islice(new_files(self.lost), FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped
-            )
+            results = (path for path in new_files(self.lost) if path != order["checkpoint"])
+            paths = sorted(islice(results, FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped)
             self.check_scratch(paths)
             if self.lost and code == SUCCEEDED:
                 send(self.node, LOG, f"\n{LOST}{min(self.lost)[:300]}\n".encode())
@@ -333,8 +333,10 @@ class Worker:
             send(self.node, ENDED, str(code).encode())
             for path in paths:
                 self.send_file(path)
-            for folder in WORK, "/tmp", "/dev/shm":
-                empty(folder, self.mounts if folder == "/tmp" else ())
+            # The node takes a failed call's checkpoint itself, and ends the jail.
+            if code == SUCCEEDED or not order["checkpoint"]:
+                for folder in WORK, "/tmp", "/dev/shm":
+                    empty(folder, self.mounts if folder == "/tmp" else ())
             send(self.node, DONE)
 
     def check_scratch(self, paths: list[str]) -> None:

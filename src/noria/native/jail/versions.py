@@ -1,0 +1,124 @@
+"""Follows the writes to a call's checkpoint, to tell complete versions from torn ones. See ``inotify(7)``."""
+
+from __future__ import annotations
+
+import ctypes
+import math
+import os
+import struct
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.native.bootstrap.saves import COMPLETE, TORN
+
+_MODIFY: Final = 0x2
+_CLOSE_WRITE: Final = 0x8
+_MOVED_FROM: Final = 0x40
+_MOVED_TO: Final = 0x80
+_CREATE: Final = 0x100
+_DELETE: Final = 0x200
+_OVERFLOW: Final = 0x4000
+_EXCLUDE_UNLINKED: Final = 0x4000000
+_CHANGES: Final = _MODIFY | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _EXCLUDE_UNLINKED
+_EVENT: Final = struct.Struct("iIII")
+_READS_MAX: Final = 128
+"""Enough for a full queue. A call that causes events without pause must not hold the reader."""
+
+
+@dataclass(slots=True, eq=False)
+class Version:
+    """The content of the file between two writes.
+
+    A crash or an exception closes a file too, so a closed version also needs a confirmation.
+    """
+
+    is_closed: bool = False
+    closed_at: float = math.inf
+    is_confirmed: bool = False
+    is_torn: bool = False
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the call has written all of it."""
+        return self.is_confirmed and not self.is_torn
+
+    def confirm(self) -> None:
+        """Note that the call has gone on normally, which means nothing while the file is open."""
+        self.is_confirmed = self.is_closed
+
+
+class Versions:
+    """Watches the file `path`, and the call's reports in `home`. `latest` is None until the first write.
+
+    Raises
+    ------
+    OSError
+        If the system allows no further watch.
+    """
+
+    def __init__(self, path: Path, home: Path) -> None:
+        self._name = path.name
+        self.latest: Version | None = None
+        libc = ctypes.CDLL(None, use_errno=True)
+        self._events = _checked(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+        try:
+            self._work = _checked(libc.inotify_add_watch(self._events, bytes(path.parent), _CHANGES))
+            _checked(libc.inotify_add_watch(self._events, bytes(home), _CREATE))
+        except OSError:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Stop watching."""
+        os.close(self._events)
+
+    def update(self) -> Version | None:
+        """Apply what has happened, and return `latest`."""
+        for _ in range(_READS_MAX):
+            try:
+                data = os.read(self._events, 1 << 16)
+            except BlockingIOError:
+                return self.latest
+            at = 0
+            while at < len(data):
+                watch, event, _, length = _EVENT.unpack_from(data, at)
+                at += _EVENT.size + length
+                self._apply(watch, event, os.fsdecode(data[at - length : at].rstrip(b"\0")))
+        self.latest = Version()
+        return self.latest
+
+    def _apply(self, watch: int, event: int, name: str) -> None:
+        if event & _OVERFLOW:
+            self.latest = Version()
+        elif watch == self._work:
+            if name == self._name:
+                self._on_change(event)
+        elif self.latest is not None and name == COMPLETE:
+            self.latest.confirm()
+        elif self.latest is not None and name == TORN:
+            self.latest.is_torn = True
+
+    def _on_change(self, event: int) -> None:
+        version = self.latest or Version()
+        if event & (_DELETE | _MOVED_FROM):
+            # The call may be removing a failed write, so time alone confirms nothing.
+            version.closed_at = math.inf
+            return
+        if version.is_closed or event & _MOVED_TO:
+            version.confirm()
+            version = Version()
+        if event & (_CLOSE_WRITE | _MOVED_TO):
+            version.is_closed = True
+            version.closed_at = time.monotonic()
+        if event & _MOVED_TO:
+            version.confirm()
+        self.latest = version
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, f"inotify failed ({os.strerror(code)}): raise the sysctls fs.inotify.max_user_*")
+    return result

@@ -1,0 +1,190 @@
+"""Retries and checkpoints, as a user meets them on this machine's jail."""
+
+import gc
+import os
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import joblib
+import pytest
+
+import noria.joblib  # noqa: F401
+from noria import FileNotWritten, NativeExecutor, OutOfFuel, ProgramFailed, UnencodableValue
+from noria.native.client.retries.record import AttemptRecord
+from tests.native.jails import require_jail
+
+pytestmark = pytest.mark.slow
+
+COUNT = ["sh", "-c", "(cat state; printf x) > new; mv new state; grep xxx state"]
+"""Succeeds at its third attempt."""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    require_jail()
+    monkeypatch.chdir(tmp_path)
+
+
+def local(*workers, **options):
+    return NativeExecutor.local(*workers, memory="256 MiB", **options)
+
+
+def spell(word):
+    """Add a letter in each attempt. The first one raises, and later ones crash."""
+    state = Path("state")
+    done = state.read_text() if state.exists() else ""
+    print(f"found {done!r}")
+    if len(done) == len(word):
+        return done
+    state.write_text(done + word[len(done)])
+    if done:
+        os._exit(1)
+    raise ValueError("not yet")
+
+
+def test_each_call_of_a_map_continues_from_its_own_checkpoint():
+    with local(retries=2, checkpoint="state") as executor:
+        assert list(executor.map(spell, ["ab", "c", "c"])) == ["ab", "c", "c"]
+    assert executor.stats().done == 3 + 2 + 2
+
+
+def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
+    with local(retries=1, checkpoint=Path("state")) as executor:
+        future = executor.submit(spell, "abc")
+    assert isinstance(future.exception(), ProgramFailed)
+    assert str(future.exception()) == "spell failed: exit code 1"
+    assert (future.attempts, future.log) == (2, "found ''\nfound 'a'\n")
+    path = future.checkpoint
+    Path("state").write_bytes(path.read_bytes())
+    del future
+    gc.collect()
+    assert not path.exists()
+    with local(retries=1, checkpoint="state", files=["state"]) as executor:
+        future = executor.submit(spell, "xyz")
+    assert (future.result(), future.checkpoint, Path("state").read_text()) == ("abz", None, "ab")
+
+
+@pytest.mark.parametrize("mode", ["w", "wb", "r+b", "a"])
+def test_a_write_that_an_exception_ends_does_not_count(mode):
+    def tear():
+        print(Path("state").read_text())
+        with Path("state").open(mode) as file:
+            file.write(b"ha" if "b" in mode else "ha")
+            raise KeyError(mode)
+
+    Path("state").write_text("good")
+    with local(retries=1, checkpoint="state", files=["state"]) as executor:
+        future = executor.submit(tear)
+    assert isinstance(future.exception(), KeyError)
+    assert future.log.count("good\n") == future.log.count("may be half-written") == 2
+
+
+def test_the_checkpoint_opens_like_any_other_file():
+    def write(name):
+        with Path(name).open("w", encoding="utf-16", newline="\r\n") as file:
+            file.write("é\n")
+        return file.mode, file.closed, file.name == name, Path(name).read_bytes()
+
+    with local(checkpoint="state") as executor:
+        assert executor.submit(write, "state").result() == write("other")
+
+
+def test_all_attempts_have_one_random_stream_and_other_nonces():
+    def draw():
+        print(random.random())
+        raise ValueError
+
+    with local(retries=2, seed=1) as executor:
+        logs = [
+            future.exception() and future.log.split()
+            for future in [executor.submit(draw), executor.submit(draw)]
+        ]
+    assert [(len(log), len(set(log))) for log in logs] == [(3, 1), (3, 1)]
+    assert logs[0] != logs[1]
+    record = AttemptRecord()
+    first = record.nonce
+    record.note_failure(None, is_final=False)
+    assert record.nonce != first
+
+
+@pytest.mark.long
+def test_a_time_limit_without_progress_ends_the_retries():
+    with local(retries=9, checkpoint="state", time_limit=1) as executor:
+        future = executor.submit_command(["sh", "-c", "echo same > new; mv new state; sleep 100"])
+    with pytest.raises(OutOfFuel, match="save 'state' more often"):
+        future.result()
+    assert future.attempts == 2
+
+
+def test_a_result_that_cannot_travel_is_not_computed_again():
+    with local(retries=3) as executor:
+        future = executor.submit(lambda: (n for n in range(3)))
+    assert (type(future.exception()), future.attempts) == (UnencodableValue, 1)
+
+
+@pytest.mark.parametrize("method", ["cancel", "stop"])
+def test_a_call_can_be_cancelled_between_its_attempts(method):
+    with local(1, retries=10**6) as executor:
+        future = executor.submit_command(["false"])
+        blocker = executor.submit_command(["sleep", "100"])
+        while not blocker.running():
+            time.sleep(0.01)
+        attempts = future.attempts
+        assert getattr(future, method)()
+        assert future.cancelled()
+        blocker.stop()
+    assert (future.attempts, future.cost, blocker.attempts) == (attempts, 0, 0)
+
+
+@pytest.mark.parametrize("how", ["cancel_futures", "stop_running"])
+def test_a_shutdown_ends_endless_retries(how):
+    executor = local(retries=10**9)
+    futures = [executor.submit_command(["false"]) for _ in range(4)]
+    while futures[-1].attempts < 3:
+        time.sleep(0.01)
+    executor.shutdown(**{how: True})
+    assert all(future.cancelled() or isinstance(future.exception(0), ProgramFailed) for future in futures)
+
+
+def test_a_script_that_ends_waits_for_the_retries_of_a_dropped_executor():
+    script = (
+        "import noria; noria.NativeExecutor.local(retries=2, checkpoint='state')"
+        f".submit_command({COUNT}).add_done_callback(lambda future: print(future.result()))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", script], timeout=100) == b"b'xxx\\n'\n"
+
+
+def test_a_checkpoint_that_may_be_meant_as_the_result_is_not_deleted_silently():
+    with (
+        pytest.warns(FileNotWritten, match="another name"),
+        local(checkpoint="state", output="out") as executor,
+    ):
+        executor.submit_command(["sh", "-c", "echo 1 > state"]).result()
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        *({"retries": value} for value in (-1, 1.5, True, "2")),
+        *({"checkpoint": value} for value in ("../x", "/x", "a/b", ".noria", "tmp", "x" * 101, "x\n", True)),
+        {"checkpoint": "state", "replicas": 2},
+    ],
+)
+def test_a_wrong_option_is_named(options):
+    with pytest.raises(ValueError, match=f"^{next(iter(options))} "):
+        NativeExecutor(**options)
+
+
+@pytest.mark.parametrize("options", [{"retries": 1}, {"checkpoint": "state"}])
+def test_whatever_groups_calls_is_refused(options):
+    dask = pytest.importorskip("dask")
+    with local(**options) as executor:
+        with pytest.raises(ValueError, match="chunksize groups"):
+            executor.map(abs, range(4), chunksize=2)
+        with pytest.raises(ValueError, match="joblib groups"):
+            joblib.parallel_config(backend="noria", executor=executor)
+        with pytest.raises(ValueError, match="Dask groups"):
+            dask.delayed(abs)(1).compute(scheduler=executor)
