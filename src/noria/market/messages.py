@@ -46,6 +46,8 @@ PARTIAL_BYTES_MAX: Final = 8 << 10
 """Most streamed output of one unit that the requester has not confirmed."""
 UNITS_MAX: Final = 256
 """Most units in one `Order`, and most results or failures in one `Collected`."""
+NATIVE_WINDOW: Final = 2_048
+"""Most calls that wait or run in one native assignment. Miners of 0.3.0 take 512."""
 UNIT_NUMBERS_MAX: Final = 4096
 """Most unit numbers or result commitments in one list."""
 WAIT_MILLISECONDS_MAX: Final = 20_000

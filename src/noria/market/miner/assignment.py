@@ -17,7 +17,9 @@ from noria.bindings.typed_data import result_commitment
 from noria.market.messages import (
     NATIVE_FUEL_MAX,
     NATIVE_PROGRAM,
+    NATIVE_WINDOW,
     REASON_CHARACTERS_MAX,
+    UNIT_NUMBERS_MAX,
     UNITS_MAX,
     BatchOffer,
     Collected,
@@ -124,6 +126,7 @@ class Assignment:
         self.peer: str | None = None
         self.keys: AdmittedKeys | None = None
         self.is_native = record.program == NATIVE_PROGRAM
+        self.window = NATIVE_WINDOW if self.is_native else WINDOW
         self.is_expelled = False
         self.is_canonical = True
         self.has_wages = False
@@ -250,9 +253,14 @@ class Assignment:
             return Refused(number, "closing", "the job is over")
         if self.problem:
             return Refused(number, "full", self.problem)
-        if len(self.units) >= WINDOW or len(self.results) >= UNACKNOWLEDGED_MAX:
+        if len(self.units) >= self.window or len(self.results) >= UNACKNOWLEDGED_MAX:
             return Refused(number, "full", f"{len(self.units)} units in flight: acknowledge results or wait")
-        if self._unacknowledged_bytes > UNACKNOWLEDGED_BYTES_MAX or len(self.failures) >= FAILURES_MAX:
+        known = len(self.units) + len(self.results) + len(self.failures)
+        if (
+            self._unacknowledged_bytes > UNACKNOWLEDGED_BYTES_MAX
+            or len(self.failures) >= FAILURES_MAX
+            or known >= UNIT_NUMBERS_MAX
+        ):
             return Refused(number, "full", "too many unacknowledged results: acknowledge them first")
         if self._inline_bytes + inline_bytes(unit) > INLINE_QUEUED_MAX:
             return Refused(number, "full", "too much inline input is queued: upload shared data as a blob")

@@ -425,10 +425,10 @@ class AssignmentTable:
 def _has_money_at_stake(active: ActiveAssignment, gas_wei: int) -> bool:
     """Return whether eviction would lose money: receipts worth more than a commit, or a pending batch.
 
-    A member's native call may have run for hours before it earns anything.
+    A member's native call may have run for hours before it earns anything, and its result may wait for days.
     """
     assignment = active.assignment
-    if assignment.is_native and assignment.units:
+    if assignment.is_native and (assignment.units or (assignment.results and not assignment.closing)):
         return True
     return assignment.owed - assignment.on_chain.committed > gas_wei or active.settler.has_pending_batches
 

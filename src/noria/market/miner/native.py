@@ -80,9 +80,8 @@ class NativeHost(Protocol):
     def reserved_bytes(self) -> int:
         """The memory that the running calls reserve."""
 
-    @property
-    def has_storage(self) -> bool:
-        """Whether the kept results leave room for another call."""
+    def has_storage(self, account: Address) -> bool:
+        """Return whether the kept results leave room for another call of an account."""
 
     async def check_member(self, account: Address) -> None:
         """Raise `Declined` (``not-member``) unless the miner serves an account, or `ChainAccessError`."""

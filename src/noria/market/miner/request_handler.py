@@ -52,7 +52,7 @@ from noria.market.messages import (
 )
 from noria.market.miner import admission
 from noria.market.miner.admission import Declined
-from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
+from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
 from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confidential
 from noria.market.miner.context import MinerContext
@@ -278,7 +278,7 @@ class WorkRequestHandler:
             version=VERSION,
             miner=self._signer.key.address,
             workers=workers,
-            window=WINDOW,
+            window=assignment.window,
             next_index=assignment.record.next_index,
             earned=str(assignment.durable_earned),
             committed=str(assignment.on_chain.committed),
@@ -454,7 +454,7 @@ class WorkRequestHandler:
             return self._assignments.scheduler.note(assignment)
         host = self._assignments.scheduler.native
         if assignment.queued and host is not None:
-            if assignment.is_native and not host.has_storage:
+            if assignment.is_native and not host.has_storage(assignment.job.requester):
                 return "uncollected results fill this miner's storage"
             if assignment.may_begin() and host.load:
                 return "native calls reserve this miner's cores"

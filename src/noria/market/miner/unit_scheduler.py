@@ -162,7 +162,9 @@ class UnitScheduler:
         if not assignment.may_begin():
             return False
         if (call := assignment.next_call) is not None:
-            return call.is_known or (self.native is not None and self.native.has_storage)
+            return call.is_known or (
+                self.native is not None and self.native.has_storage(assignment.job.requester)
+            )
         return self._lane(assignment).has_room and self._uploads.has_output_quota(assignment.record.id)
 
     def _fitting(self, ready: list[Assignment]) -> list[Assignment]:

@@ -11,6 +11,7 @@ import msgspec
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.bindings.market.values import ASSIGN_AFTER_BLOCKS, ASSIGN_WITHIN_BLOCKS
 from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX, RELAYED_UNITS_MAX
+from noria.market.requester.detached_view import DetachedView, way_back, whereabouts
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.verification.audits import PROBATION_UNITS
 from noria.primitives.amounts import format_amount, short_amount
@@ -164,6 +165,8 @@ class JobView(msgspec.Struct, frozen=True):
         In a job with audits, the units that ran on two miners instead, because the court does not cover them.
     is_native
         Whether the units run in jails, so that no result is verified.
+    detached
+        What the miners of a detached job hold; None for any other job.
     spent_earlier
         What earlier programs have spent in an adopted job. All other amounts and counts leave them out.
     linger_seconds
@@ -209,6 +212,7 @@ class JobView(msgspec.Struct, frozen=True):
     is_native: bool = False
     spent_earlier: str = "0"
     linger_seconds: float = 0.0
+    detached: DetachedView | None = None
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -312,7 +316,10 @@ def shortfalls(view: JobView) -> list[str]:
         )
     unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.assignments)
     if view.is_native and view.state == "closing" and unanswered:
-        lines.append(f"miners may charge {_money(str(unanswered))} more, for results that did not arrive")
+        cause = "which was prepaid, until the refund" if view.detached else "for results that did not arrive"
+        lines.append(f"miners may charge {_money(str(unanswered))} more, {cause}")
+    if view.detached and int(view.detached.earlier):
+        lines.append(f"the folder's earlier detached jobs have cost {_money(view.detached.earlier)}")
     return lines
 
 
@@ -388,6 +395,8 @@ def _summary(view: JobView) -> str:
 def _reasons(view: JobView) -> Iterator[Reason]:
     if view.problem:
         yield Reason("problem", view.problem)
+    if (held := view.detached) and held.calls and view.state in ("running", "parked", "detached"):
+        yield Reason("detached", f"{whereabouts(held)}. {way_back(view.job, held)}")
     if view.state in ("new", "opening"):
         yield _before_open(view)
     elif view.state == "assigning":
@@ -486,7 +495,9 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
     miner = f"Miner {assignment.miner} (assignment {assignment.index})"
     if assignment.state in _NOT_READY:
         name, words = _NOT_READY[assignment.state]
-        if view.is_native:
+        if view.detached:
+            words = words.replace("go to others", "wait for it")
+        elif view.is_native:
             words = words.replace("go to others", "go to others if it stays away")
         because = f": {assignment.reason}" if assignment.reason else ""
         yield Reason(name, f"{miner} {words.format(because=because)}.")

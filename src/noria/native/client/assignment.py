@@ -35,6 +35,7 @@ from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
+from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.native.calls import UNREADABLE, Call
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.private_folder import process_folder
@@ -43,6 +44,7 @@ from noria.native.client.search import lacks
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.work.files.manifest import FolderId
 from noria.work.results.decode import MalformedResult
+from noria.work.units.receipts import Receipt
 
 HEARTBEAT_MILLISECONDS: Final = 1_000
 """Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""
@@ -330,6 +332,12 @@ class NativeAssignment:
                 return attempt if total <= self.budget.cap else None
         return None
 
+    def begin_order(self, attempt: Attempt) -> Allow | None:
+        """Record that an order leaves, and return the voucher that goes with it."""
+        voucher = self.next_voucher()
+        attempt.is_sent = True
+        return voucher
+
     def on_accepted(self, attempt: Attempt) -> None:
         """Record that the miner has taken an order."""
         attempt.is_accepted = True
@@ -444,13 +452,23 @@ class NativeAssignment:
         """Record that a download has ended. After a failure, the next answer starts another."""
         self._fetching.discard(result.number)
 
-    def on_output(self, result: Result, output: bytes) -> None:
-        """Check a result against its order, count its price, and note the chunks of its files."""
+    def on_output_lost(self, result: Result) -> None:
+        """Count the receipt of a result that the miner cannot read, and give the call to another."""
         if (attempt := self.attempts.get(result.number)) is None or self.channel.is_over:
             return
-        unit = attempt.unit
+        receipt = self._check(attempt, result, None).receipt
+        self.channel.receive(receipt)
+        self.channel.verify(receipt)
+        self._lose(attempt, receipt)
+        self.attempts.pop(result.number, None)
+        self.channel.to_acknowledge.add(result.number)
+
+    def _lose(self, attempt: Attempt, receipt: Receipt) -> None:
+        self.give_up(attempt, "has lost the call's result")
+
+    def _check(self, attempt: Attempt, result: Result, output: bytes | None) -> SignedReceipt:
         work = attempt.unit.work
-        signed = check_result(
+        return check_result(
             result,
             output,
             self.claimant,
@@ -462,6 +480,14 @@ class NativeAssignment:
             price=self.budget.price,
             find_proof=partial(self.channel.receipts.find_proof, result.index),
         )
+
+    def on_output(self, result: Result, output: bytes) -> None:
+        """Check a result against its order, count its price, and note the chunks of its files."""
+        if (attempt := self.attempts.get(result.number)) is None or self.channel.is_over:
+            return
+        unit = attempt.unit
+        work = attempt.unit.work
+        signed = self._check(attempt, result, output)
         try:
             folder = split_result(signed.receipt.status, output)[1]
         except MalformedResult as error:

@@ -59,7 +59,7 @@ QUEUE_SECONDS: Final = 7 * 86_400.0
 """How long calls wait for their turn at miners that answer, unless the user has set `patience`."""
 WARN_SECONDS: Final = 30.0
 LACKS_MONEY: Final = "calls wait, because each reserves its whole time limit: lower that, or raise the budget"
-_NO_MACHINE: Final = NativeOffer(0, 0, 0, [], False, [])
+NO_MACHINE: Final = NativeOffer(0, 0, 0, [], False, [])
 """Stands for the machine of a miner that a node reports, but that the job did not name. It gets no calls."""
 
 
@@ -153,7 +153,7 @@ class NativeJob:
 
     def on_assigned(self, channel: MinerChannel) -> NativeAssignment:
         """Return the assignment of a new miner."""
-        machine = self._machines.get(channel.claimant.miner, _NO_MACHINE)
+        machine = self._machines.get(channel.claimant.miner, NO_MACHINE)
         return NativeAssignment(channel, self.lifecycle.writer, machine, self._spool_folder, self._on_change)
 
     async def serve(self, assignment: NativeAssignment, session: MinerSession) -> None:

@@ -44,7 +44,7 @@ class NativeSession:
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
         assignment = self._assignment
-        poller = ResultPoller(assignment, self._connection)
+        poller = ResultPoller(assignment, self._connection, assignment.on_output_lost)
         try:
             await race(poller.run(), self._order_all(), self._download_all(), assignment.channel.ended.wait())
         finally:
@@ -76,8 +76,7 @@ class NativeSession:
         work = attempt.unit.work
         number = attempt.number
         unit = Unit(number, work.fuel_limit, [part.message() for part in work.parts], folder=work.folder_id)
-        order = Order(self._claimant.job, self._claimant.index, [unit], assignment.next_voucher())
-        attempt.is_sent = True
+        order = Order(self._claimant.job, self._claimant.index, [unit], assignment.begin_order(attempt))
         answer = await self._connection.ask(order, Ordered, timeout_seconds=CHUNK_SECONDS)
         if attempt.number != number or attempt.is_released or not attempt.is_sent:
             return  # A poll has brought the outcome first.

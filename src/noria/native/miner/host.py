@@ -78,10 +78,9 @@ class Host:
         """The memory that the running calls reserve."""
         return sum(running.call.memory_bytes for running in self._runs.running.values())
 
-    @property
-    def has_storage(self) -> bool:
-        """Whether the kept results leave room for another call."""
-        return self._kept.has_room
+    def has_storage(self, account: Address) -> bool:
+        """Return whether the kept results leave room for another call of an account."""
+        return self._kept.has_room(account)
 
     def set_waiting(self, is_waiting: bool) -> None:
         """Record whether an ordered unit waits for cores."""
@@ -214,7 +213,7 @@ class Host:
             if not each.closing:
                 needed.update((each.job.requester, result.unit) for result in each.results.values())
         running = {each.record.id for each in assignments if not each.closing}
-        self._kept.sweep(running, needed, needs_room=any(each.queued for each in assignments))
+        self._kept.sweep(running, needed, {each.job.requester for each in assignments if each.queued})
         for owner in self._owners - running:
             self._tasks.spawn(asyncio.to_thread(self._machine.release, owner))
         self._owners &= running

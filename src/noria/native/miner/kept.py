@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections import Counter
 from collections.abc import Callable, Set
 from contextlib import suppress
 from functools import lru_cache
@@ -26,7 +27,10 @@ from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
 
-KEPT_MAX: Final = 4_096
+KEPT_MAX: Final = 5_120
+SHARE_FACTOR: Final = 3
+"""An account may hold this many times the room that is still free. Absent users thus leave room for others,
+and an offer can list all results of one account."""
 KEEP_SECONDS: Final = 24 * 3600
 """How long a result outlasts its job."""
 
@@ -88,12 +92,14 @@ class KeptResults:
         self._tasks = BackgroundTasks("kept results")
         self.results: dict[Key, KeptResult] = {}
         self.size = 0
+        self._counts = Counter[bytes]()
+        self._sizes = Counter[bytes]()
 
     async def open(self) -> None:
         """Load the rows and delete the files that have none, or raise `MinerJournalError` or `OSError`."""
         for requester, unit, row in await self._journal.kept_results():
-            self.results[requester, unit] = msgspec.msgpack.decode(row, type=KeptResult)
-        self.size = sum(kept.size for kept in self.results.values())
+            self.results[requester, unit] = kept = msgspec.msgpack.decode(row, type=KeptResult)
+            self._count(requester, kept, 1)
         await asyncio.to_thread(self._clean, {kept.file for kept in self.results.values()})
 
     async def close(self) -> None:
@@ -106,17 +112,23 @@ class KeptResults:
             if path.name not in wanted:
                 path.unlink()
 
-    @property
-    def has_room(self) -> bool:
-        """Whether another call may start. The running calls can take the results beyond their limits."""
-        return len(self.results) < KEPT_MAX and self.size < self._bytes_max
+    def has_room(self, account: bytes) -> bool:
+        """Return whether an account's call may start. Running calls can take the results beyond the limit."""
+        count_max = SHARE_FACTOR * (KEPT_MAX - len(self.results))
+        bytes_max = SHARE_FACTOR * (self._bytes_max - self.size)
+        return self._counts[account] < count_max and self._sizes[account] < bytes_max
+
+    def _count(self, account: bytes, kept: KeptResult, change: int) -> None:
+        self.size += change * kept.size
+        self._sizes[account] += change * kept.size
+        self._counts[account] += change
 
     # ------------------------------------------------------------ rows
 
     def add(self, key: Key, kept: KeptResult) -> None:
         """Keep a result whose file is complete."""
         self.results[key] = kept
-        self.size += kept.size
+        self._count(key[0], kept, 1)
         self.save(key)
 
     def save(self, key: Key) -> None:
@@ -127,7 +139,7 @@ class KeptResults:
     def delete(self, key: Key) -> None:
         """Delete a result, if it exists."""
         if (kept := self.results.pop(key, None)) is not None:
-            self.size -= kept.size
+            self._count(key[0], kept, -1)
             written = self._journal.write_soon(journal_records.delete_kept_result(*key))
             self._tasks.spawn(self._delete_file(written, kept.file))
 
@@ -135,8 +147,11 @@ class KeptResults:
         await asyncio.wait([written])
         await asyncio.to_thread(self.remove, self._folder / file)
 
-    def sweep(self, open_assignments: Set[int], needed: Set[Key], *, needs_room: bool) -> None:
-        """Delete the results that no order has `needed` and that are acknowledged, too old or in the way."""
+    def sweep(self, open_assignments: Set[int], needed: Set[Key], waiting: Set[bytes]) -> None:
+        """Delete the results that no order has `needed` and that are acknowledged, too old or in the way.
+
+        The accounts in `waiting` have queued calls.
+        """
         now = int(self._clock())
         for key, kept in list(self.results.items()):
             if (kept.assignment in open_assignments) == bool(kept.ended_seconds):
@@ -144,10 +159,17 @@ class KeptResults:
                 self.save(key)
             if key not in needed and (kept.is_acknowledged or 0 < kept.ended_seconds <= now - KEEP_SECONDS):
                 self.delete(key)
-        if needs_room and not self.has_room:
-            for key, kept in sorted(self.results.items(), key=lambda item: item[1].worth):
-                if (kept.ended_seconds or kept.is_spare) and key not in needed and not self.has_room:
-                    self.delete(key)
+        for account in waiting:
+            if not self.has_room(account):
+                self._make_room(account, needed)
+
+    def _make_room(self, account: bytes, needed: Set[Key]) -> None:
+        for key, kept in sorted(self.results.items(), key=lambda item: item[1].worth):
+            is_full = len(self.results) >= KEPT_MAX or self.size >= self._bytes_max
+            if key[0] != account and kept.is_paid and not (kept.is_spare or is_full):
+                continue  # Only the account's own results are in its way.
+            if (kept.ended_seconds or kept.is_spare) and key not in needed and not self.has_room(account):
+                self.delete(key)
 
     # ------------------------------------------------------------ files; these methods block
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
 from noria.market.messages import Collect, Collected, Result
@@ -15,6 +15,7 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
     fetch_output,
 )
+from noria.market.requester.errors import JobError
 from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
@@ -36,13 +37,21 @@ class _Assignment(Protocol):
 
 
 class ResultPoller:
-    """Asks the assignment for its next poll, sends it and hands back the answer."""
+    """Asks the assignment for its next poll, sends it and hands back the answer.
 
-    def __init__(self, assignment: _Assignment, connection: Connection) -> None:
+    `on_lost` gets a result whose output the miner says that it has lost.
+    """
+
+    def __init__(
+        self, assignment: _Assignment, connection: Connection, on_lost: Callable[[Result], None] | None = None
+    ) -> None:
+        self._on_lost = on_lost
         self._assignment = assignment
         self._connection = connection
         self._woken = assignment.channel.has_news
-        self._downloads = BackgroundTasks("assignment", expected=(NotReachable, MinerRefused, InvalidClaim))
+        self._downloads = BackgroundTasks(
+            "assignment", expected=(NotReachable, MinerRefused, InvalidClaim, JobError)
+        )
 
     async def stop(self) -> None:
         """Cancel the downloads in progress."""
@@ -84,9 +93,19 @@ class ResultPoller:
     async def _download(self, result: Result) -> None:
         assignment = self._assignment
         try:
-            output = await fetch_output(self._connection, assignment.channel.claimant, result, ANSWER_SECONDS)
-            assignment.on_output(result, output)
+            await self._fetch(result)
         except InvalidClaim as error:
             assignment.on_invalid_claim(str(error))
         finally:
             assignment.end_download(result)
+
+    async def _fetch(self, result: Result) -> None:
+        claimant = self._assignment.channel.claimant
+        try:
+            output = await fetch_output(self._connection, claimant, result, ANSWER_SECONDS)
+        except MinerRefused as refusal:
+            if refusal.name != "machine" or self._on_lost is None:
+                raise
+            self._on_lost(result)
+        else:
+            self._assignment.on_output(result, output)

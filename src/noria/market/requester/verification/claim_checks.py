@@ -55,7 +55,7 @@ class Claimant:
 
 def check_result(
     result: Result,
-    output: bytes,
+    output: bytes | None,
     claimant: Claimant,
     rules: ClaimRules,
     *,
@@ -74,7 +74,7 @@ def check_result(
     result
         The miner's message.
     output
-        The unit's output, from the message or downloaded separately.
+        The unit's output, from the message or downloaded separately; None if the miner has lost it.
     claimant
         The assignment that the receipt must name.
     rules
@@ -95,7 +95,7 @@ def check_result(
     InvalidClaim
         If the output, receipt, signature or commitment is invalid.
     """
-    if len(output) != result.output_bytes or blob_id(output) != result.output_id:
+    if output is not None and (len(output) != result.output_bytes or blob_id(output) != result.output_id):
         raise InvalidClaim(f"the output of unit {result.number} does not match its receipt")
     try:
         receipt = Receipt(

@@ -1,0 +1,77 @@
+"""What the miners of a detached job hold, as numbers and in words. This module does no I/O."""
+
+from __future__ import annotations
+
+import msgspec
+
+from noria.primitives.amounts import short_amount
+from noria.primitives.times import format_duration, format_time
+
+
+class DetachedView(msgspec.Struct, frozen=True):
+    """A snapshot of a detached job. Amounts are wei as decimal text.
+
+    Attributes
+    ----------
+    folder
+        The resume folder, quoted for a shell.
+    deadline
+        The Unix time at which the job ends.
+    calls, miners
+        The calls whose results are not collected, and the miners that have them. A chunk counts as one call.
+    waiting
+        The calls that no miner has.
+    prepaid, largest
+        What all miners together, and what one of them, could charge beyond the collected results.
+    earlier
+        What the folder's earlier detached jobs have cost.
+    longest_seconds
+        How long the calls need if each takes its whole time limit, and the miners have no other work.
+    obstacle
+        Why the client cannot leave yet; empty if it can.
+    """
+
+    folder: str
+    deadline: int
+    calls: int
+    miners: int
+    waiting: int
+    prepaid: str
+    largest: str
+    earlier: str
+    longest_seconds: float
+    obstacle: str
+
+    @property
+    def can_leave(self) -> bool:
+        """Whether all calls would run without the client."""
+        return not self.obstacle
+
+
+def leaving_lines(job: int | None, view: DetachedView, now: float) -> list[str]:
+    """Return the lines that tell the user to go."""
+    lines = [
+        f"job {job}: {'all ' * (view.calls > 1)}{whereabouts(view)}. You can leave.",
+        f"A miner could take its whole share without working: at most {short_amount(int(view.largest))}.",
+        "Retries, and the calls of a miner that restarts, wait for your return.",
+        way_back(job, view),
+    ]
+    if now + view.longest_seconds > view.deadline:
+        needed = format_duration(view.longest_seconds)
+        lines.append(f"If the calls use their whole time limits, they need {needed}, and miss that deadline.")
+    return lines
+
+
+def whereabouts(view: DetachedView) -> str:
+    """Say where the calls are, and what is prepaid."""
+    calls = "1 call is" if view.calls == 1 else f"{view.calls:,} calls are"
+    miners = "1 miner" if view.miners == 1 else f"{view.miners} miners"
+    return f"{calls} at {miners}, with up to {short_amount(int(view.prepaid))} prepaid"
+
+
+def way_back(job: int | None, view: DetachedView) -> str:
+    """Say how to collect the results, and how to stop the job."""
+    return (
+        f"Run the script again, or `noria job collect {view.folder}`, before {format_time(view.deadline)}. "
+        f"`noria job cancel {job}` stops the job."
+    )
