@@ -10,7 +10,7 @@ from noria.cli.job.options import JobArgument
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import Output, note
 from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
-from noria.client.stored_jobs.store import find_job, job_values, opened_journal
+from noria.client.stored_jobs.store import find_job, is_adopted, job_values, opened_journal
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
@@ -61,7 +61,16 @@ def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt]
         raise BadArgument(f"--unit must be a prefix of hexadecimal digits, not {unit!r:.80}")
     with opened_journal() as journal:
         stored = find_job(journal, number)
-        found = journal.receipts(stored.id)
+        rows = (
+            [stored]
+            if number is None
+            else [
+                row for row in journal.with_key(stored.session_key) if row.id == stored.id or is_adopted(row)
+            ]
+        )
+        found = [receipt for row in rows for receipt in journal.receipts(row.id)]
+    if len(rows) > 1:
+        note(f"{len(rows)} scripts have shared job {number}, and all are shown, the oldest first")
     values = job_values(stored)
     protection = values["confidential"]
     for line in filter(None, [*confidentiality(protection), values["native"]]):

@@ -50,6 +50,9 @@ def _job_line(row: dict[str, Any]) -> str:
 def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
     """Say what happens to the money of the listed jobs that no process runs."""
     states = {row["state"] for row in rows if row["process"] is None and not row["other_chain"]}
+    for row in rows:
+        if row["lingering"]:
+            yield f"job {row['job']} {row['lingering']}"
     for state, refund in _REFUNDS.items():
         if state in states:
             yield f"the unspent budget of `{state}` jobs {refund}"
@@ -65,6 +68,8 @@ def describe_job(answer: dict[str, Any]) -> str:
 def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     yield "job", "not opened" if answer["job"] is None else answer["job"]
     yield "state", answer["state"] + (f", {answer['problem']}" if answer.get("problem") else "")
+    if answer["lingering"]:
+        yield "open", f"it {answer['lingering']}"
     yield "title", answer["title"]
     for line in confidentiality(answer["confidential"]):
         yield "enclaves", line
@@ -75,6 +80,11 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
         "budget",
         f"{short_amount(int(answer['spent_wei']))} of {short_amount(int(answer['budget_wei']))} spent",
     )
+    if earlier := int(answer["spent_earlier_wei"]):
+        yield (
+            "adopted",
+            f"earlier scripts spent {short_amount(earlier)}, which only the amounts on chain include",
+        )
     ends = [f"{answer[name]:,} {name}" for name in ("stopped", "failed") if answer[name]]
     if answer["done_but_failed"]:
         ends.insert(0, f"{answer['done_but_failed']:,} of them failed")

@@ -29,7 +29,13 @@ from noria.operate.miner.folder import LOG
 from noria.operate.miner.log import last_lines
 from noria.operate.network.disk import disk_line, disk_use
 from noria.operate.network.group.folder import Member
-from noria.operate.network.local import LocalOptions, delete_network, split_network, start_network
+from noria.operate.network.local import (
+    LocalOptions,
+    close_lingering_jobs,
+    delete_network,
+    split_network,
+    start_network,
+)
 from noria.operate.network.local_nodes import Until, node_status
 from noria.operate.network.upgrade.local import report_forks
 from noria.primitives.errors import BadArgument, OperationError
@@ -200,8 +206,8 @@ def down(
     if remove and given is None and folder != DEFAULT_FOLDER:
         raise BadArgument(f"your last network is in another folder: to delete it, add --dir {folder}")
     network = _load(folder)
-    killed = stop_nodes(network, network.nodes)
-    for name in killed:
+    close_lingering_jobs(network)
+    for name in stop_nodes(network, network.nodes):
         note(f"{name} did not stop in time and was killed")
     note(f"all nodes in {folder} have stopped")
     if remove:

@@ -11,7 +11,9 @@ from noria.bindings.market.values import JobState
 from noria.bindings.views import UndecodableReturnData
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
+from noria.client.linger.closing import lingered_jobs
 from noria.client.stored_jobs.chain import warn_of_unread
+from noria.client.stored_jobs.store import linger_words
 from noria.client.wallet import faucet
 from noria.client.wallet_jobs import find_jobs
 from noria.market.requester.status import rough_duration
@@ -37,7 +39,13 @@ async def read_balance(node: str | None, owner: Address) -> tuple[Wei, list[dict
             note(f"warning: the budgets of jobs are unknown: {error}")
             return wei, None
         warn_of_unread(found, warn)
-        return wei, [_locked(each, access.facts.parameters) for each in found.jobs if each.locked]
+        notes = {
+            row.number: linger_words(row) for row in lingered_jobs(owner) if row.chain == access.genesis_root
+        }
+        parameters = access.facts.parameters
+        return wei, [
+            _locked(each, parameters, notes.get(each.job.number, "")) for each in found.jobs if each.locked
+        ]
 
 
 async def read_child_balance(
@@ -54,10 +62,12 @@ async def read_child_balance(
     return Wei(found.balance), []
 
 
-def _locked(found: JobOnChain, parameters: Mapping[str, int]) -> dict[str, Any]:
+def _locked(found: JobOnChain, parameters: Mapping[str, int], lingering: str = "") -> dict[str, Any]:
     command = f"`noria job cancel {found.job.number}`"
     due = found.refund_block
-    if found.job.state is not JobState.CLOSING or due is None:
+    if lingering and due is None:
+        returns = f"which {lingering}, as does a payment that needs this amount"
+    elif found.job.state is not JobState.CLOSING or due is None:
         returns = (
             "which is open: it closes when its program ends, or within a minute of a kill; "
             f"if it stays open without a program, {command} closes it and returns this amount"

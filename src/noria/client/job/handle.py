@@ -37,7 +37,10 @@ class JobHandle:
 
     @property
     def state(self) -> str:
-        """``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``."""
+        """``new``, ``opening``, ``assigning``, ``running``, ``closing``, ``closed`` or ``failed``.
+
+        It is ``lingering`` if the executor has left the job open for the next one.
+        """
         return self._snapshot().state
 
     @property

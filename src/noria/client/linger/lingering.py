@@ -99,7 +99,10 @@ class Lingering:
             return None  # It is taken, or another release wrote it.
 
     def _take(self, stored: StoredJob, config: JobConfig) -> int | None:
-        last = msgspec.json.decode(stored.view or b"", type=JobView)
+        try:
+            last = msgspec.json.decode(stored.view or b"", type=JobView)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return None
         first = JobView(
             "running",
             last.requester,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from noria.bindings.sending import CLOSING_GAS_WEI
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.client.providers.endpoint import Endpoint, RpcRefused, parse_quantity
 from noria.execution.fees import capped_tip
@@ -53,6 +55,10 @@ def send_unlocked(node: Endpoint, sender: bytes, payment: Payment) -> str:
 
 def send_signed(node: Endpoint, key: PrivateKey, payment: Payment) -> str:
     """Fill in nonce, gas and fees, sign and send; return the transaction's hash."""
+    if payment.value:
+        from noria.client.linger.closing import free_locked_at
+
+        asyncio.run(free_locked_at(node.url, key, payment.value + CLOSING_GAS_WEI))
     data = payment.data
     account = "0x" + key.address.hex()
     block = node.call("eth_getBlockByNumber", "latest", False)

@@ -18,7 +18,7 @@ from noria.bindings.market.values import JobState
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
-from noria.client.stored_jobs.store import ELSEWHERE, NETWORK_IS_GONE, find_job, node_of, view_of
+from noria.client.stored_jobs.store import ELSEWHERE, NETWORK_IS_GONE, find_job, is_adopted, node_of, view_of
 from noria.client.wallet import wallet_address
 from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.execution.system_contracts import JOB_MARKET
@@ -65,7 +65,7 @@ async def look_up_on_chain(
 
 def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     """Return a job with the chain's state and charge, unless its process still reports them."""
-    if found is None or stored.is_alive:
+    if found is None or stored.is_alive or is_adopted(stored):
         return stored
     job = found.job
     view = view_of(stored) or JobView(
@@ -80,13 +80,16 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     )
     state = _STATES.get(job.state, stored.state)
     has_ended = job.state is JobState.ENDED
+    earlier = int(view.spent_earlier)
+    charged = found.committed - earlier
     view = msgspec.structs.replace(
         view,
         state=_STATES.get(job.state, view.state),
-        spent=str(found.committed if has_ended else max(found.committed, int(view.spent))),
+        # In a shared job, the receipts that a miner has not committed may be any program's.
+        spent=str(charged if has_ended and not earlier else max(charged, int(view.spent))),
         is_settled=has_ended,
         # The process writes its snapshot twice a second, so a killed one has not noted its last results.
-        lacks_units=view.lacks_units or found.committed > int(view.spent),
+        lacks_units=view.lacks_units or charged > int(view.spent),
     )
     return replace(stored, state=state, view=msgspec.json.encode(view))
 

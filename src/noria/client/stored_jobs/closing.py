@@ -38,6 +38,10 @@ async def cancel_job(node: str | None, journal: JobJournal, stored: StoredJob, c
         return f"job {stored.number} {NETWORK_IS_GONE}"
     if stored.state in FINAL_STATES:
         return f"job {stored.number} is already {stored.state}"
+    if stored.is_lingering:
+        journal.release(stored.id)
+        # A program may have been faster, and has a row of its own.
+        return await cancel_job(node, journal, journal.with_key(stored.session_key)[-1], connect)
     if stored.is_alive:
         journal.ask_close(stored.id)
         return await await_end(journal, stored)

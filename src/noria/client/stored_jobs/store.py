@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
@@ -15,7 +16,17 @@ from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob, journal_path
-from noria.market.requester.status import Explanation, JobView, Reason, audit_lines, explain, native_lines
+from noria.market.requester.status import (
+    ADOPTED,
+    LINGERING,
+    Explanation,
+    JobView,
+    Reason,
+    audit_lines,
+    explain,
+    linger_note,
+    native_lines,
+)
 from noria.market.requester.unit_listing import UnitListing
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
@@ -97,8 +108,22 @@ def view_of(job: StoredJob) -> JobView | None:
         raise OperationError(f"the journal's snapshot of job {job.number} cannot be read: {error}") from None
 
 
+def is_adopted(job: StoredJob) -> bool:
+    """Return whether a later program has continued this row's job."""
+    return job.state == "closed" and (view := view_of(job)) is not None and view.state == ADOPTED
+
+
+def linger_words(job: StoredJob) -> str:
+    """Return the `linger_note` of a lingering job; empty for any other."""
+    return linger_note(job.number, (job.lingers_until or 0) - time.time()) if job.is_lingering else ""
+
+
 def display_state(job: StoredJob) -> str:
-    """Return the job's state, or ``left`` if the job is orphaned."""
+    """Return the job's state, which is ``left`` if the job is orphaned."""
+    if job.is_lingering:
+        return LINGERING
+    if is_adopted(job):
+        return ADOPTED
     return "left" if job.state in ("opening", "assigning", "running") and not job.is_alive else job.state
 
 
@@ -116,6 +141,8 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "process": job.pid if job.is_alive else None,
         "budget_wei": view.budget,
         "spent_wei": view.spent,
+        "spent_earlier_wei": view.spent_earlier,
+        "lingering": linger_words(job),
         "units": view.units,
         "done": view.done,
         "failed": view.failed,
@@ -173,7 +200,14 @@ def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") 
         name = "The job" if stored.number is None else f"Job {stored.number}"
         explanation = Explanation(f"{name} is {stored.state}: no details were recorded.", ())
     else:
-        explanation = explain(view)
+        explanation = explain(
+            view if stored.lingers_until is None else replace(view, state=display_state(stored))
+        )
+    if stored.is_lingering:
+        return Explanation(explanation.summary, (Reason(LINGERING, f"It {linger_words(stored)}."),))
+    if is_adopted(stored):
+        text = "A later script has continued it, with an entry and a budget of its own."
+        return Explanation(explanation.summary, (Reason(ADOPTED, text),))
     if stored.state == DELETED:
         summary = explanation.summary if view is None else explain(replace(view, state=DELETED)).summary
         return Explanation(summary, (Reason(DELETED, f"It {NETWORK_IS_GONE}."),))

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError, InsufficientFunds
-from noria.bindings.sending import TransactionSender
+from noria.bindings.sending import TransactionSender, balance_for
 from noria.datasets.client.purchases import Purchase
 from noria.datasets.envelopes import open_reply
 from noria.datasets.errors import BadEnvelope, DataError
@@ -216,7 +216,7 @@ class Buyer:
     async def _check_balance(self, prices: Sequence[int]) -> None:
         fee_max = 2 * (await self._access.head()).base_fee + await self._access.tip()
         gas_wei = len(prices) * ASK_GAS * fee_max
-        balance = await self._access.balance(self._key.address)
+        balance = await balance_for(self._access, self._key, sum(prices) + gas_wei)
         if balance < sum(prices) + gas_wei:
             raise InsufficientFunds(
                 f"{checksum_address(self._key.address)} has {exact_amount(balance)}, and {len(prices)} "

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccess, TransactionRefused
-from noria.bindings.sending import TransactionReverted, TransactionSender
+from noria.bindings.sending import TransactionReverted, TransactionSender, balance_for
 from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS
@@ -100,7 +100,7 @@ class Lease:
                 f"a budget of {exact_amount(budget)} is too low: eight days' rent and one day's use cost "
                 f"{exact_amount(least)}"
             )
-        if await self.access.balance(self.key.address) <= budget < FAUCET_WEI:
+        if await balance_for(self.access, self.key, budget) <= budget < FAUCET_WEI:
             with suppress(NoFaucet):
                 await faucet(self.access, self.key.address)
         if (balance := await self.access.balance(self.key.address)) <= budget and not await self.find_open():

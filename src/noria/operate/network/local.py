@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -108,6 +109,16 @@ def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[lis
         raise BadArgument("each node must be in exactly one group: " + ", ".join(everyone))
     partition(network, chosen)
     return [[node.name for node in group] for group in chosen]
+
+
+def close_lingering_jobs(network: Network) -> None:
+    """Close the wallet's lingering jobs while their miners can still be paid. Their guards then end."""
+    from noria.client.linger.closing import free_locked_at, lingered_jobs
+    from noria.client.wallet import WalletError, open_wallet, wallet_address
+
+    with suppress(WalletError):
+        if (account := wallet_address()) is not None and lingered_jobs(account):
+            asyncio.run(free_locked_at(str(network.folder), open_wallet(create=False).key))
 
 
 def delete_network(network: Network) -> None:

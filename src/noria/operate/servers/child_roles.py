@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from noria.bindings.sending import balance_for
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.names import (
     KnownChild,
@@ -90,7 +91,7 @@ async def start(
             _check_empty(server.data_dir)
             if not is_new:
                 await _check_nothing_to_resume(access, key.address, record.parent)
-            await _provide(access, key.address, bond, "the bond", server.report)
+            await _provide(access, key, bond, "the bond", server.report)
         epoch = access.facts.number("epoch_slots") * access.facts.number("slot_seconds")
         if not (portal := await has_applications(access)):
             server.report(
@@ -147,7 +148,7 @@ async def take(
         bond = _bond(terms, bond_to_take(await read_parameters(access), state.locked))
         returning = state.bond if state.bond_owner == key.address else 0
         returning += await read_owed(access, key.address)
-        await _provide(access, key.address, max(bond - returning, 0), "the bond", server.report)
+        await _provide(access, key, max(bond - returning, 0), "the bond", server.report)
         sender = parent_sender(access, key)
         async with await Replica.open(access, child.number, config.folder) as replica:
             follower = Follower(replica, sender, report=lines_to(server.report), clock=time.time)
@@ -169,7 +170,7 @@ async def follow(
     await state_of(access, child)
     if key is not None:
         deposit = challenge_deposit((await access.head()).base_fee)
-        await _provide(access, key.address, deposit, "a challenge", server.report)
+        await _provide(access, key, deposit, "a challenge", server.report)
     folder = folder_of(child, server.data_dir, "follower")
     config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream)
     await server.serve(access, child, config)
@@ -272,10 +273,11 @@ async def _check_nothing_to_resume(access: RpcAccess, account: Address, records:
             )
 
 
-async def _provide(access: RpcAccess, account: Address, amount: int, purpose: str, report: Report) -> None:
+async def _provide(access: RpcAccess, key: PrivateKey, amount: int, purpose: str, report: Report) -> None:
     """Make sure that the account has `amount` and gas for two proofs, from the faucet if there is one."""
     gas = 2 * TRANSACTION_GAS_CAP * (2 * (await access.head()).base_fee + await access.tip())
-    if (balance := await access.balance(account)) >= amount + gas:
+    account = key.address
+    if (balance := await balance_for(access, key, amount + gas)) >= amount + gas:
         return
     missing = Wei(amount + max(gas, FAUCET_SPARE_WEI) - balance)
     report(Step(f"asking the network's faucet for {exact_amount(missing)}: the account cannot pay {purpose}"))

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from noria.bindings.access import CallReverted, TransactionResult
-from noria.bindings.sending import SEND_SECONDS
+from noria.bindings.sending import SEND_SECONDS, balance_for
 from noria.bindings.unblocking_sender import parent_sender
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
@@ -52,7 +52,7 @@ class OracleAccount:
 
     async def provide(self, value: int = 0) -> None:
         """Take what is missing for `value` and gas from the network's faucet, up to its usual amount."""
-        balance = await self.access.balance(self.address)
+        balance = await balance_for(self.access, self._key, value + GAS_RESERVE_WEI)
         if balance < value + GAS_RESERVE_WEI and value <= FAUCET_WEI:
             missing = Wei(((value - balance) // NOR + 2) * NOR)
             with suppress(NoFaucet):  # The transaction's own error then names the amounts.

@@ -28,6 +28,7 @@ import { units } from "./units.js";
 
 const TONES = {
   running: "good",
+  lingering: "good",
   ready: "good",
   left: "warn",
   silent: "warn",
@@ -39,7 +40,7 @@ const PROTECTION = { attested: badge("confidential"), simulated: badge("simulate
 const tier = (job) => (job.native ? badge("native: not verified", "warn") : PROTECTION[job.confidential]);
 const state = (found) => badge(found.state === "deleted" ? "network deleted" : found.state, TONES[found.state]);
 const created = (job) => Date.parse(job.created) / 1000;
-const isOver = (job) => ["closed", "failed", "deleted"].includes(job.state);
+const isOver = (job) => ["closed", "failed", "deleted", "lingering", "adopted"].includes(job.state);
 const failedCount = (job) =>
   job.done_but_failed ? badge(count(job.done_but_failed), "bad") : (job.done_but_failed ?? "unknown");
 

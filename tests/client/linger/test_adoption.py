@@ -1,0 +1,358 @@
+"""Programs hand a job on, with real miners and contracts on a chain that a test can reorganise."""
+
+import asyncio
+import os
+import time
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from noria.bindings.market.job_on_chain import read_job_on_chain
+from noria.bindings.market.values import JobState
+from noria.client.job.guard import Guard
+from noria.client.job.recovery import close_orphaned_jobs
+from noria.client.linger import closing, snapshot
+from noria.client.linger.lingering import Lingering
+from noria.client.stored_jobs.chain import with_chain
+from noria.client.stored_jobs.store import explain_job, job_values
+from noria.client.wallet import Wallet
+from noria.market.messages import Put, Welcome
+from noria.market.requester.assignment.connection import Connection, MinerRefused
+from noria.market.requester.errors import BudgetSpent
+from noria.market.requester.job import JobRunner
+from noria.market.requester.journal import JournalError
+from noria.market.requester.lifecycle.job import MISSING_BLOCKS
+from noria.market.requester.units import WorkUnit, make_part
+from noria.market.requester.verification.cover import CourtLimits
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import NOR
+from tests.contracts.market import REQUESTER, key_of
+from tests.inference.streaming.conftest import patience  # noqa: F401
+from tests.market.lifecycle.world import ACCOUNT, BUDGET, FUEL_LIMIT, INPUT, Verified, a_world
+from tests.market.miner.conftest import modules, pool  # noqa: F401
+
+pytestmark = pytest.mark.slow
+
+
+class Scripts(Verified):
+    """Runs one program after another. This process stands for their guards."""
+
+    def __init__(self):
+        self.warnings = []
+
+    def lingering(self, max_price=None):
+        guard = nullcontext(Guard(os.getpid()))
+        return Lingering(self.world.journal, 600, max_price, lambda _: guard, self.warnings.append)
+
+    async def open(self, world, config):
+        self.world = world
+        self.config = config
+        self.program = config.plan.program
+        await self.next()
+
+    async def next(self):
+        world = self.world
+        self.turn = self.lingering()
+        config = replace(self.config, session_key=PrivateKey.generate())
+        config = await self.turn.claim(config, world.contract) or config
+        self.job = JobRunner(world.contract, world.transport, config, journal=world.journal)
+        self.turn.attach(self.job)
+        self.running = asyncio.create_task(self.job.run())
+
+    async def close(self):
+        await super().close()
+        self.turn.close()
+
+    async def run(self, calls):
+        await self.next()
+        cost = sum([await self.world.call() for _ in range(calls)])
+        await self.close()
+        return cost
+
+    async def adopts(self, max_price=None, **changes):
+        config = replace(self.config, **changes)
+        return await self.lingering(max_price).claim(config, self.world.contract) is not None
+
+
+@pytest.fixture
+async def running(tmp_path, pool, modules, patience):  # noqa: F811
+    async with a_world(tmp_path, pool, modules[1], Scripts()) as world:
+        await world.open()
+        world.cost = await world.call()
+        yield world
+
+
+@pytest.fixture
+async def world(running):
+    await running.kind.close()
+    assert latest(running).is_lingering
+    return running
+
+
+def latest(world):
+    return world.journal.jobs()[0]
+
+
+async def test_each_program_has_its_own_costs_and_the_chain_charges_their_sum(world):
+    transactions = await world.contract.nonce()
+    for calls in (2, 3):
+        cost = await world.kind.run(calls)
+        view = world.view()
+        assert (view.job, view.done, int(view.spent), int(view.budget)) == (1, calls, cost, BUDGET)
+        assert [(each.done, int(each.earned)) for each in view.assignments] == [(calls, cost)]
+    assert await world.contract.nonce() == transactions
+    assert "lingers for 10 min" in str(explain_job(latest(world), None))
+
+    await world.until(lambda: world.miners[0].assignment.on_chain.committed >= 6 * world.cost)
+    await world.miners[0].stop()
+    found = await read_job_on_chain(world.chain, 1)
+    rows = world.journal.jobs()
+    assert found.committed == 6 * world.cost
+    assert [job_values(row)["state"] for row in rows] == ["lingering", "adopted", "adopted"]
+    assert [len(world.journal.receipts(row.id)) for row in rows] == [3, 2, 1]
+    shown = [job_values(with_chain(replace(row, is_alive=False), found)) for row in rows]
+    assert [int(each["spent_wei"]) for each in shown] == [calls * world.cost for calls in (3, 2, 1)]
+    assert not world.journal.bans(world.chain.genesis_root)
+
+
+@pytest.mark.long
+async def test_an_adopter_can_spend_its_whole_budget_and_no_more(world):
+    scripts = world.kind
+    budget = 9 * world.cost // 2
+    scripts.config = replace(scripts.config, plan=replace(scripts.config.plan, budget=budget, share=0))
+    earlier = await scripts.run(3)
+    await scripts.next()
+    for _ in range(4):
+        await world.call()
+    with pytest.raises(BudgetSpent):
+        await world.call()
+    found = await read_job_on_chain(world.chain, 2)
+    assert (world.view().job, int(world.view().budget)) == (2, budget)
+    assert found.locked + found.committed == earlier + budget
+
+
+async def test_money_from_elsewhere_does_not_raise_an_adopters_budget(world):
+    await world.kind.next()
+    await world.contract.top_up(1, BUDGET)
+    await world.call()
+    assert int(world.view().budget) == BUDGET
+    await world.contract.raise_cap(1, 0, BUDGET)
+    await world.until(lambda: "exceed this budget" in world.view().problem)
+
+
+async def test_any_other_term_needs_a_new_job(world):
+    scripts = world.kind
+    config = scripts.config
+    terms = {
+        "program": bytes(32),
+        "details": b"x",
+        "budget": BUDGET + 1,
+        "miners": 2,
+        "replicas": 2,
+        "public": True,
+        "named": (),
+        "deadline": 1,
+        "developer": ACCOUNT,
+    }
+    for name, value in terms.items():
+        assert not await scripts.adopts(plan=replace(config.plan, **{name: value})), name
+    other_chain = replace(config.domain, genesis_root=bytes(32))
+    policy = {"sample": 0.5, "audit": 0.1, "may_grow": True, "court": CourtLimits(1), "domain": other_chain}
+    for name, value in policy.items():
+        assert not await scripts.adopts(**{name: value}), name
+    assert not await scripts.adopts(max_price=1)
+    assert await scripts.lingering().claim(config, SimpleNamespace(requester=bytes(20))) is None
+    assert await scripts.adopts(title="another script")
+
+
+async def test_one_of_two_programs_wins_and_a_late_closer_leaves_it_alone(world, monkeypatch):
+    stale = replace(latest(world), is_alive=False)
+    assert sorted(await asyncio.gather(world.kind.adopts(), world.kind.adopts())) == [False, True]
+    monkeypatch.setattr(world.journal, "leftovers", lambda _: [stale])
+    await close_orphaned_jobs(world.chain, Wallet(key_of(REQUESTER)), world.journal)
+    assert (await world.contract.job(1)).state is JobState.ASSIGNED
+    # The winner dies, and nobody continues from the old totals.
+    world.journal.release(latest(world).id)
+    assert not await world.kind.adopts()
+
+
+async def test_only_a_live_intact_row_of_this_boot_is_adopted(world):
+    journal = world.journal
+    good = journal.snapshot(1)
+    changes = [("process_start", 0), ("process_start", 1), ("wants_close", 1), ("machine", "other boot")]
+    changes += [("lingers_until", time.time() - 1), ("snapshot", b"\xff"), ("view", b"{")]
+    changes += [("snapshot", good[:end]) for end in range(0, len(good), 97)]
+    for column, value in changes:
+        [before] = journal._rows(f"select {column} from jobs", ())
+        journal._do(f"update jobs set {column} = ?", (value,))
+        assert not await world.kind.adopts(), column
+        journal._do(f"update jobs set {column} = ?", before)
+    assert await world.kind.adopts()
+
+
+async def test_a_job_that_has_changed_on_chain_is_not_adopted(world):
+    stored = msgspec.json.decode(world.journal.snapshot(1), type=snapshot.Snapshot)
+
+    async def objection(banned=(), **changes):
+        config = replace(world.kind.config, **changes)
+        return await snapshot.objection_to_adopting(stored, config, world.contract, banned)
+
+    assert await objection() == ""
+    assert "banned" in await objection([world.miners[0].address])
+    assert "too dear" in await objection(plan=replace(world.kind.config.plan, max_price=1))
+    assert "cover" in await objection(cover=SimpleNamespace(rules=SimpleNamespace(cover=BUDGET)))
+    await world.contract.top_up(1, BUDGET)
+    assert "more than the budget" in await objection()
+    await world.contract.raise_cap(1, 0, 1)
+    assert "caps have changed" in await objection()
+    await world.contract.close(1)
+    assert "closed" in await objection()
+
+
+async def test_a_wallet_that_cannot_refill_the_job_does_not_adopt_it(world):
+    await world.spend(await world.contract.balance() - NOR // 10)
+    assert not await world.kind.adopts()
+
+
+async def test_a_reorganised_job_is_left_to_its_guard(world):
+    await world.renumber()
+    await world.kind.run(1)
+    assert (world.view().job, world.view().spent_earlier) == (3, "0")
+    assert world.journal.jobs()[1].wants_close
+
+
+async def test_an_adopted_job_that_is_renumbered_starts_from_zero_and_closes(world):
+    await world.kind.next()
+    await world.call()
+    await world.renumber()
+    await world.until(lambda: world.view().job == 2 and world.states() == ["ready"])
+    assert world.kind.job.budget.assignments[0].allowed == 0
+    world.session_key = world.kind.job.lifecycle.config.session_key
+    await world.settle(await world.call(), number=2)
+
+
+@pytest.mark.long
+async def test_an_adopted_job_that_vanishes_fails_by_name(world):
+    await world.kind.next()
+    await world.call()
+    world.fork(world.before_opening)
+    for _ in range(MISSING_BLOCKS):
+        world.chain.mine()
+    await world.until(world.kind.running.done)
+    assert "reverted the adopted job 1" in world.view().problem
+    assert not latest(world).is_lingering
+
+
+async def test_a_miner_with_other_totals_gets_no_work_and_no_ban(world):
+    async def inflate(request, answer):
+        is_welcome = isinstance(answer, Welcome)
+        return msgspec.structs.replace(answer, earned=str(2 * world.cost)) if is_welcome else answer
+
+    world.miners[0].tamper = inflate
+    await world.kind.next()
+    await world.until(lambda: world.states() == ["closed"])
+    assert world.view().spent == "0"
+    assert not world.journal.bans(world.chain.genesis_root)
+
+
+async def test_a_ban_names_the_earlier_programs_and_closes_the_job(world):
+    world.journal._do("update jobs set title = 'first.py'")
+    await world.kind.next()
+    await world.call()
+    world.kind.job.scheduler.ban(0, "it lied")
+    await world.kind.close()
+    [warning] = world.kind.warnings
+    assert "first.py" in warning
+    assert world.kind.job.is_closed_on_chain
+
+
+async def test_a_miner_that_old_inputs_have_filled_is_given_up(running, monkeypatch):
+    scripts = running.kind
+    ask = Connection.ask
+    results = []
+
+    def upload():
+        part = make_part(INPUT + bytes(2048), is_shared=True)
+        scripts.job.add(
+            WorkUnit(scripts.program, (part,), FUEL_LIMIT, on_result=results.append, on_error=results.append)
+        )
+
+    async def refuse(self, request, *arguments, **options):
+        if isinstance(request, Put):
+            raise MinerRefused("busy", "quota")
+        return await ask(self, request, *arguments, **options)
+
+    upload()
+    await running.until(lambda: results)
+    await scripts.close()
+    monkeypatch.setattr(Connection, "ask", refuse)
+    await scripts.next()
+    upload()
+    await running.until(lambda: running.states() == ["closed"])
+    assert "inputs of earlier programs" in running.view().assignments[0].reason
+
+
+async def test_only_a_clean_job_may_linger(running, monkeypatch):
+    job = running.kind.job
+    [assignment] = job.assignments
+    budget = assignment.budget
+    changes = [(job.scheduler.counts, name, 1) for name in ("failed", "stopped", "invalid", "disputes")]
+    changes += [
+        (job.budget, "total", BUDGET + 1),
+        (job.lifecycle, "_hurry", True),
+        (job.lifecycle, "_balance", 0),
+        (job._rebalancer, "_is_extending", True),
+        (budget, "raising", 1),
+        (budget, "verified", 0),
+        (budget, "allowed", 0),
+        (budget, "cap", BUDGET),
+        (budget, "cover", 2 * running.cost),
+        (assignment, "_reported_wei", running.cost + 1),
+        (assignment.channel, "is_ready", False),
+        (assignment._replicas, "all", {1: None}),
+        (assignment.orders, "uploaded_bytes", snapshot.UPLOADED_BYTES_MAX + 1),
+    ]
+
+    def check():
+        assert snapshot.objection_to_leaving(job) == ""
+        while changes:
+            with monkeypatch.context() as patch:
+                patch.setattr(*(change := changes.pop()))
+                assert snapshot.objection_to_leaving(job), change
+        return False
+
+    job.lifecycle.park(check)
+    await running.kind.close()
+    assert not changes
+
+
+@pytest.mark.parametrize("obstacle", ["age", "journal", "cancel", "guard"])
+async def test_a_job_that_cannot_be_handed_over_closes(running, monkeypatch, obstacle):
+    def fail(*arguments, **options):
+        raise JournalError("the disk is full")
+
+    if obstacle == "age":
+        running.kind.turn._opened_at -= 3600
+    elif obstacle == "journal":
+        monkeypatch.setattr(running.journal, "update", fail)
+    elif obstacle == "cancel":
+        running.journal.ask_close(1)
+    else:
+        running.kind.turn._guard.pid = 0
+    await running.kind.close()
+    assert (await running.contract.job(1)).state is JobState.CLOSING
+
+
+async def test_a_payment_closes_the_job_only_if_it_must_and_reports_a_slow_refund(world, monkeypatch, caplog):
+    monkeypatch.setenv("NORIA_JOBS", str(world.journal.path))
+    parameters = {"close_blocks": 1200}
+    world.chain.facts = SimpleNamespace(parameters=parameters, number=parameters.get)
+    world.chain.free_locked = lambda key, needed: closing.free_locked(world.chain, key, needed)
+    await world.spend(NOR)
+    assert latest(world).is_lingering
+    await world.spend(await world.contract.balance() - NOR // 20)
+    assert (await world.contract.job(1)).state is JobState.CLOSING
+    assert "refunds within about 20 min" in caplog.text
