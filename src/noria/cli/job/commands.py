@@ -56,7 +56,8 @@ async def list_jobs(
     """List the jobs of this machine and of its wallet, newest first.
 
     The state `left` marks an orphaned job: its process exited before the job ended. `elsewhere` marks an open
-    job that only the chain knows: another machine runs it, or this machine's journal was lost.
+    job that only the chain knows: another machine runs it, or this machine's journal was lost. A `lingering`
+    job waits for your next script, which gets its own line; the earlier line is then `adopted`.
     """
     with opened_journal() as journal:
         jobs, chain = await listed_jobs(journal, node, 1_000_000 if everything else LIST_LIMIT, warn)
