@@ -24,13 +24,14 @@ def with_comments(text):
     return f"# A comment.\n\n{text}"
 
 
-def run(folder, cells, *, hash_seed, is_notebook=False):
-    """Return the records by name. Of equal names, the last counts."""
+def run(folder, cells, *, is_moved, is_notebook=False):
+    """Return the records by name. A moved program has another hash seed, and computes no results."""
     shutil.copy(Path(__file__).with_name("probe.py"), folder)
     (folder / "cells").write_text(json.dumps([HEAD, *cells]))
     (folder / "main.py").write_text(NOTEBOOK if is_notebook else "\n".join([HEAD, *cells]))
-    env = os.environ | {"PYTHONHASHSEED": str(hash_seed), "IPYTHONDIR": str(folder / ".ipython")}
+    env = os.environ | {"PYTHONHASHSEED": str(1 + is_moved), "IPYTHONDIR": str(folder / ".ipython")}
     env |= {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
+    env |= {"IS_MOVED": "1"} if is_moved else {}
     done = subprocess.run(
         [sys.executable, "main.py"], cwd=folder, env=env, capture_output=True, text=True, check=False
     )

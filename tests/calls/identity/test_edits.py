@@ -24,7 +24,7 @@ def records_of(folder, *, is_edited=False, is_moved=False, is_notebook=False):
         cell = "item = 0\n" + version(edit.text, is_edited=is_edited)
         cells += [cell, UNREACHED, with_comments(cell)] if is_moved else [cell]
         cells.append(version(f"probe.check({name!r}, '', f, item, {edit.options})", is_edited=is_edited))
-    return run(folder, cells, hash_seed=1 + is_moved, is_notebook=is_notebook)
+    return run(folder, cells, is_moved=is_moved, is_notebook=is_notebook)
 
 
 @pytest.mark.long

@@ -17,7 +17,7 @@ STATE: Final = "the imports or the settings of libraries"
 STRUCTURE: Final = "the choice or the order of the functions and classes"
 LINES: Final = "the text or the line numbers of the source, which the code reads"
 FILES: Final = "the path of a module, which the code reads"
-CONSEQUENCES: Final = (STATE, LINES, NORIA, STRUCTURE)
+CONSEQUENCES: Final[tuple[str, ...]] = (STATE, LINES, NORIA, STRUCTURE)
 """Parts that many edits change as well. They are named only if nothing before them has changed."""
 
 

@@ -27,7 +27,7 @@ from noria.native.bootstrap import misses
 from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.functions import PYTHON, name_of
-from noria.native.client.identity.images import fingerprint_of, value_of
+from noria.native.client.identity.images import bytes_digest, fingerprint_of, value_of
 from noria.native.client.identity.writer import code_digest
 from noria.native.client.image import stages
 from noria.native.client.image.build import Builder, Image
@@ -68,7 +68,7 @@ class NativeIdentities:
         """Hash an image with the options. `roots` is the code that the function and arguments refer to."""
         roots = [*self._roots, *roots]
         numbers = tuple(image.reach.numbers[id(root)] for root in roots)
-        key = _bytes_digest(image, image.pieces), numbers, frozenset(image.reach.libraries)
+        key = bytes_digest(image, image.pieces), numbers, frozenset(image.reach.libraries)
         if (found := self._images.get(key)) is None:
             found = fingerprint_of(image, roots) | self._versions(image) | self._options | _bootstrap()
             _remember(self._images, key, found)
@@ -160,7 +160,7 @@ class NativeIdentity:
         extended = self._builder().extend(image, [self._parcel], parcel)
         is_on_top = extended.kept is image.kept
         added = [extended.pieces[0], *extended.passing[len(image.passing) :]]
-        state = _bytes_digest(extended, added if is_on_top else extended.pieces)
+        state = bytes_digest(extended, added if is_on_top else extended.pieces)
         if known is None or known.state != state:
             whole = self._builder().build([self._parcel, parcel])
             now = self._identities.fingerprint(whole, [*self._function.roots, *roots])
@@ -194,13 +194,6 @@ class CommandIdentity:
 def is_covered(log: bytes) -> bool:
     """Whether a call has used only what its fingerprint covers. After a miss it may run spare source."""
     return all(kind != misses.RUN_AGAIN for kind, _, _ in reports.misses(log))
-
-
-def _bytes_digest(image: Image, pieces: Sequence[bytes]) -> bytes:
-    """Hash some pieces of an image as they are, with what travels beside them."""
-    carried = image.carried
-    settings = carried and (carried.sink.chunks, [image.reach.numbers[id(root)] for root in carried.roots])
-    return digest_of((list(map(blake3, pieces)), settings, image.argv, image.needs.requirements.packages))
 
 
 def _remember(known: dict[Hashable, Any], key: Hashable, value: object) -> None:

@@ -46,6 +46,8 @@ REPEAT: Final = name_of(rebuild.repeat)
 HOLE: Final = name_of(misses.Hole)
 FINDERS: Final = LOCATORS | {"getmodule", "__globals__", "f_globals"}
 """The names with which code can get a module that it does not name, and list its variables."""
+UNREADABLE: Final = (pickle.UnpicklingError, RecursionError)
+"""After these errors, a pickle counts by its bytes."""
 HISTORY: Final = re.compile(r"_i?\d+")
 """IPython adds such variables for each cell."""
 DOC_READERS: Final = frozenset({"__doc__", "getdoc", "pydoc", "doctest", "help"})
@@ -60,6 +62,29 @@ class Value(NamedTuple):
 
 def value_of(parcel: Parcel) -> Value:
     """Hash a function, some arguments or a setting."""
+    try:
+        return _read_value(parcel)
+    except UNREADABLE:
+        return Value(digest_of(parcel.sink.chunks), parcel.roots)
+
+
+def fingerprint_of(image: Image, roots: Sequence[Any]) -> Fingerprint:
+    """Hash an image but for its installed packages. `roots` is the code that the call's values refer to."""
+    try:
+        return _read_image(image, roots)
+    except UNREADABLE:
+        numbers = [image.reach.numbers[id(root)] for root in roots]
+        return Fingerprint({"the code or its data": digest_of((bytes_digest(image, image.pieces), numbers))})
+
+
+def bytes_digest(image: Image, pieces: Sequence[bytes]) -> bytes:
+    """Hash some pieces of an image as they are, with what travels beside them."""
+    carried = image.carried
+    settings = carried and (carried.sink.chunks, [image.reach.numbers[id(root)] for root in carried.roots])
+    return digest_of((list(map(blake3, pieces)), settings, image.argv, image.needs.requirements.packages))
+
+
+def _read_value(parcel: Parcel) -> Value:
     graph = Graph([b"".join(parcel.sink.chunks)])
     roots = {node: parcel.roots[node.arguments[0]] for node in graph.nodes if node.maker == SENT}
     for node in roots:
@@ -70,8 +95,7 @@ def value_of(parcel: Parcel) -> Value:
     return Value(digest_of(dict(writer.parts)), [roots[node] for node in writer.nodes if node in roots])
 
 
-def fingerprint_of(image: Image, roots: Sequence[Any]) -> Fingerprint:
-    """Hash an image but for its installed packages. `roots` is the code that the call's values refer to."""
+def _read_image(image: Image, roots: Sequence[Any]) -> Fingerprint:
     reach = image.reach
     sections = split(b"".join(image.pieces))
     graph = Graph([*sections[KEPT], *sections[PASSING]])

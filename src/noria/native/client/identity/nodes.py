@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copyreg
 import io
 import pickle
 from collections.abc import Iterable, Sequence
@@ -92,9 +93,16 @@ class Graph:
         All calls in their order, except those that fill in an object or a module.
     variables
         Each module's node with a name and a value, in their order.
+
+    Raises
+    ------
+    pickle.UnpicklingError
+        If a pickle needs more of an object than a node offers.
     """
 
     def __init__(self, pickles: Sequence[bytes]) -> None:
+        if vars(copyreg)["_extension_registry"]:
+            raise pickle.UnpicklingError("all unpicklers of a process share the classes of extension codes")
         self.nodes: list[Node] = []
         self.variables: list[tuple[Any, ...]] = []
         unpickler = _Unpickler(io.BytesIO(b"".join(pickles)))
