@@ -10,7 +10,7 @@ from typing import NamedTuple
 IMPORTS = """
 import abc, argparse, collections, dataclasses, datetime, decimal, enum, fractions, functools, inspect
 import logging, math, random, re, typing
-import numpy as np, pandas as pd, scipy.sparse
+import attrs, pydantic, numpy as np, pandas as pd, scipy.sparse
 from sklearn.linear_model import Ridge
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer
@@ -55,7 +55,8 @@ VALUES = {
     "odd scalars": "np.str_('R'), np.str_(''), np.datetime64('2020'), np.float16(<<1|2>>)",
     "dtype": "np.zeros(3, '<<i4|f4>>')",
     "shape": "np.zeros(<<(2, 3)|(3, 2)>>)",
-    "large array": "np.append(np.arange(20000.0), <<1|2>>)",
+    "large array": "np.append(np.arange(200000.0), <<1|2>>)",
+    "large bytes": "bytes(2**20) + b'<<a|b>>'",
     "large list": "['R' * 70000, abs, <<1|2>>][::-1]",
     "mask": "np.ma.array([1, 2], mask=[0, <<0|1>>])",
     "records": "np.array([(1, 2.0)], [('<<R|B>>', 'i1'), ('b', 'f8')])",
@@ -140,6 +141,24 @@ CODE = {
         item = {C(1), C(2), C(<<3|4>>)}
         """,
         KEY,
+    ),
+    "attrs": Edit(
+        "@attrs.frozen\nclass C:\n    k: int\ndef f(x):\n    return x.k\nitem = C(<<1|2>>)",
+        KEY,
+        tiers=("native",),
+    ),
+    "pydantic": Edit(
+        """
+        class B(pydantic.BaseModel):
+            k: int = <<1|2>>
+        class C(pydantic.BaseModel):
+            one: B = B()
+            two: B = B()
+        def f(x):
+            return C().one.k
+        item = C(one=B(k=0), two=B(k=0))
+        """,
+        tiers=("native",),
     ),
     "enum": Edit(
         """

@@ -4,6 +4,7 @@ Each generated program imports a copy of this file, so it imports nothing from t
 """
 
 import decimal
+import hashlib
 import json
 import os
 import sys
@@ -67,7 +68,7 @@ def _forked(function, item, env=(), initializer=None, initargs=(), **_):
             os.environ.update(env)
             if initializer:
                 initializer(*initargs)
-            os.write(writing, repr(function(item)).encode())
+            os.write(writing, hashlib.sha256(repr(function(item)).encode()).hexdigest().encode())
         finally:
             os._exit(0)
     os.close(writing)

@@ -24,9 +24,9 @@ def with_comments(text):
     return f"# A comment.\n\n{text}"
 
 
-def run(folder, cells, *, is_moved, is_notebook=False):
+def run(folder, cells, *, is_moved, is_notebook=False, probe="probe.py"):
     """Return the records by name. A moved program has another hash seed, and computes no results."""
-    shutil.copy(Path(__file__).with_name("probe.py"), folder)
+    shutil.copy(Path(__file__).with_name(probe), folder / "probe.py")
     (folder / "cells").write_text(json.dumps([HEAD, *cells]))
     (folder / "main.py").write_text(NOTEBOOK if is_notebook else "\n".join([HEAD, *cells]))
     env = os.environ | {"PYTHONHASHSEED": str(1 + is_moved), "IPYTHONDIR": str(folder / ".ipython")}

@@ -10,6 +10,7 @@ from collections.abc import Container
 from dataclasses import dataclass, field
 from functools import lru_cache
 from importlib.util import decode_source
+from types import CodeType
 from typing import Final, NamedTuple
 
 from noria.client.resume.identity.fingerprint import FILES, LINES, Fingerprint, Parts, digest_of
@@ -63,6 +64,11 @@ class Layout:
         if not FILE_READERS.isdisjoint(self.names):
             parts[FILES] = self.files
         return parts.fingerprint()
+
+
+def is_salted(code: CodeType) -> bool:
+    """Whether code is a ``__hash__`` that attrs has generated. Its one number differs in each process."""
+    return code.co_name == "__hash__" and code.co_filename.startswith("<attrs generated ")
 
 
 @lru_cache(maxsize=4096)

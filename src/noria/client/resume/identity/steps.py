@@ -5,8 +5,10 @@ Every step counts in exactly one place. The choice of that place decides only ho
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from types import FunctionType
 from typing import Final
 
 from noria.client.resume.identity.encodings import Content, Encodings
@@ -20,7 +22,9 @@ from noria.client.resume.identity.fingerprint import (
     digest_of,
     part_name,
 )
-from noria.client.resume.identity.sources import Layout, syntax_of
+from noria.client.resume.identity.sources import Layout, is_salted, syntax_of
+from noria.work.capture.origins import Origin, origin_of
+from noria.work.functions import SCIENCE
 from noria.work.guest.container import (
     ATTRIBUTE,
     CALL,
@@ -34,6 +38,7 @@ from noria.work.guest.container import (
     Step,
 )
 
+SALT: Final = re.compile(r"(?<= )-?\d+,")
 KEY: Final = "key"
 HELPERS_MODULE: Final = "noria_calls"
 BUNDLE: Final = "bundle"
@@ -74,7 +79,7 @@ class Outline:
         self._counts: Counter[object] = Counter(below._counts if below else ())
         self._contents: dict[int, Content] = {}
         for number, step in enumerate(steps, len(self._steps) - len(steps)):
-            self._contents[number] = self._content(step, encodings)
+            self._contents[number] = self._content(step, encodings, code.get(number))
             self._name_definition(number, step, code.get(number))
         roots = self._without_initializer(last.references)
         self._assign_data(roots)
@@ -93,10 +98,12 @@ class Outline:
         """Hash the callable or the arguments. Any value with the references of the first can be given."""
         return digest_of((self._data, last.digest))
 
-    def _content(self, step: Step, encodings: Encodings) -> Content:
+    def _content(self, step: Step, encodings: Encodings, made: object) -> Content:
         kind = step[0]
         if kind == FUNCTION:
             _, home, name, qualified, inner, file, line, text, variables, cells = step
+            if type(made) is FunctionType and is_salted(made.__code__):
+                text = SALT.sub("0,", text)
             syntax = self._source(home, file, line, text)
             return Content(digest_of((kind, name, qualified, inner, syntax, variables)), (home, *cells))
         if kind == MODULE and step[1] == "__main__":
@@ -112,7 +119,8 @@ class Outline:
         return Content(digest_of(step), ())
 
     def _source(self, home: int, file: str, line: int, text: str) -> bytes:
-        if self._steps[home][1] == HELPERS_MODULE:
+        module = self._steps[home][1].partition(" ")[0]
+        if module == HELPERS_MODULE or origin_of(module, SCIENCE) in (Origin.INSTALLED, Origin.RUNTIME):
             return syntax_of(text).digest
         self.layout.lines.append(line)
         self.layout.files.append(file)

@@ -22,7 +22,7 @@ from noria.client.resume.identity.fingerprint import (
 from noria.client.resume.identity.sources import Layout
 from noria.native.bootstrap import misses, rebuild
 from noria.native.bootstrap.modules import Sources
-from noria.native.bootstrap.references import KEPT, LINES, PASSING, SOURCES, split
+from noria.native.bootstrap.references import LINES, SECTION, SOURCES, Sections, split
 from noria.native.client.identity.nodes import (
     MAKE_CLASS,
     MAKE_COPY,
@@ -46,7 +46,7 @@ REPEAT: Final = name_of(rebuild.repeat)
 HOLE: Final = name_of(misses.Hole)
 FINDERS: Final = LOCATORS | {"getmodule", "__globals__", "f_globals"}
 """The names with which code can get a module that it does not name, and list its variables."""
-UNREADABLE: Final = (pickle.UnpicklingError, RecursionError)
+UNREADABLE: Final = (pickle.UnpicklingError, RecursionError, ValueError)
 """After these errors, a pickle counts by its bytes."""
 HISTORY: Final = re.compile(r"_i?\d+")
 """IPython adds such variables for each cell."""
@@ -85,7 +85,7 @@ def bytes_digest(image: Image, pieces: Sequence[bytes]) -> bytes:
 
 
 def _read_value(parcel: Parcel) -> Value:
-    graph = Graph([b"".join(parcel.sink.chunks)])
+    graph = Graph([parcel.sink.chunks])
     roots = {node: parcel.roots[node.arguments[0]] for node in graph.nodes if node.maker == SENT}
     for node in roots:
         node.arguments = ()
@@ -97,8 +97,8 @@ def _read_value(parcel: Parcel) -> Value:
 
 def _read_image(image: Image, roots: Sequence[Any]) -> Fingerprint:
     reach = image.reach
-    sections = split(b"".join(image.pieces))
-    graph = Graph([*sections[KEPT], *sections[PASSING]])
+    sections = _sections_before_layers(image)
+    graph = Graph(_layers(image))
     # Each layer ends with a list of its code.
     ends = set(graph.values)
     graph.nodes = [node for node in graph.nodes if node not in ends]
@@ -114,7 +114,7 @@ def _read_image(image: Image, roots: Sequence[Any]) -> Fingerprint:
     for node in graph.nodes:
         _move_layout(node, layout, is_listing=is_listing)
 
-    writer = Writer(owners)
+    writer = Writer(owners, reach.classes)
     if image.carried is not None:
         settings = value_of(image.carried)
         writer.write(STATE, settings.digest)
@@ -134,6 +134,28 @@ def _read_image(image: Image, roots: Sequence[Any]) -> Fingerprint:
     if not PARSERS.isdisjoint(reach.names):
         writer.parts["sys.argv"] = [image.argv]
     return writer.parts.fingerprint() | layout.fingerprint()
+
+
+def _sections_before_layers(image: Image) -> Sections:
+    pieces = list(image.pieces)
+    size = sum(map(len, (*image.kept, *image.passing)))
+    while size:
+        size -= len(pieces.pop())
+    return split(b"".join(pieces))
+
+
+def _layers(image: Image) -> list[list[bytes]]:
+    """Return the chunks of each layer's pickle."""
+    layers: list[list[bytes]] = []
+    size = 0
+    for chunk in (*image.kept, *image.passing):
+        if size:
+            layers[-1].append(chunk)
+            size -= len(chunk)
+        else:
+            layers.append([])
+            _, size = SECTION.unpack(chunk)
+    return layers
 
 
 def _write_the_rest(writer: Writer, graph: Graph) -> None:

@@ -11,6 +11,8 @@ from functools import cache
 from typing import Any, Final
 
 from noria.native.bootstrap import copies, modules, rebuild, references
+from noria.native.client.image.sink import LARGE_BYTES
+from noria.primitives.hashes import blake3
 
 
 def name_of(function: Any) -> str:
@@ -35,6 +37,8 @@ FILLING: Final = frozenset(
 """These change only their first argument."""
 PUT_VARIABLE: Final = name_of(copies.put_variable)
 NOTHING: Final = name_of(rebuild.nothing)
+BINARY: Final = ((pickle.BINBYTES, 4), (pickle.BYTEARRAY8, 8))
+"""The opcodes of binary data, each with the width of its length."""
 SAME: Final = name_of(rebuild.same)
 
 
@@ -85,6 +89,8 @@ class Symbol(type):
 class Graph:
     """What some pickles would do in a jail, each of which continues the memo of the one before.
 
+    Each pickle is given as the chunks of its `Sink`.
+
     Attributes
     ----------
     values
@@ -100,12 +106,12 @@ class Graph:
         If a pickle needs more of an object than a node offers.
     """
 
-    def __init__(self, pickles: Sequence[bytes]) -> None:
+    def __init__(self, pickles: Sequence[Sequence[bytes]]) -> None:
         if vars(copyreg)["_extension_registry"]:
             raise pickle.UnpicklingError("all unpicklers of a process share the classes of extension codes")
         self.nodes: list[Node] = []
         self.variables: list[tuple[Any, ...]] = []
-        unpickler = _Unpickler(io.BytesIO(b"".join(pickles)))
+        unpickler = _Unpickler(io.BytesIO(b"".join(map(_shortened, pickles))))
         token = _GRAPH.set(self)
         try:
             self.values = [unpickler.load() for _ in pickles]
@@ -145,6 +151,19 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, path: Any, /) -> Any:
         return path
+
+
+def _shortened(chunks: Sequence[bytes]) -> bytes:
+    """Join a pickle, with a digest in the place of each large array, which is then never copied."""
+    parts = list(chunks)
+    for position, chunk in enumerate(chunks[1:], 1):
+        for opcode, width in BINARY if len(chunk) >= LARGE_BYTES else ():
+            # A pickler writes a large value on its own, and outside its frames.
+            if parts[position - 1].endswith(opcode + len(chunk).to_bytes(width, "little")):
+                parts[position] = b"\0large value " + blake3(chunk)
+                size = len(parts[position]).to_bytes(width, "little")
+                parts[position - 1] = parts[position - 1][:-width] + size
+    return b"".join(parts)
 
 
 def _new(kind: Symbol, /, *arguments: object, **named: object) -> Node:

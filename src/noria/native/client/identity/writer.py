@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+import re
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from itertools import chain, islice
@@ -10,6 +11,7 @@ from types import CodeType
 from typing import Any, Final
 
 from noria.client.resume.identity.fingerprint import Parts, digest_of
+from noria.client.resume.identity.sources import is_salted
 from noria.native.client.identity.nodes import Node, Symbol, meaning_of
 from noria.primitives.hashes import blake3
 from noria.work.guest.encoder import SCALARS
@@ -22,6 +24,8 @@ VALUES: Final = frozenset(
     }
 )
 """Whether equal results of these are one object depends on the history of the process."""
+SCHEMA_NAMES: Final = frozenset({"ref", "schema_ref"})
+ADDRESS: Final = re.compile(r":\d+")
 SKETCH_DEPTH: Final = 8
 SKETCH_ITEMS: Final = 512
 
@@ -33,6 +37,8 @@ class Writer:
     ----------
     owners
         The parts of the nodes that have their own.
+    classes
+        The copied classes, whose addresses pydantic puts into the `SCHEMA_NAMES` of its schemas.
 
     Attributes
     ----------
@@ -40,10 +46,11 @@ class Writer:
         The nodes that have been reached, in that order.
     """
 
-    def __init__(self, owners: Mapping[Node, str]) -> None:
+    def __init__(self, owners: Mapping[Node, str], classes: Iterable[type] = ()) -> None:
         self.parts = Parts()
         self.nodes: dict[Node, None] = {}
         self._owners = owners
+        self._addresses = {f":{id(kind)}": ":" for kind in classes}
         self._owner = ""
         self._counts: Counter[tuple[str, bool]] = Counter()
         self._known: dict[int, tuple[object, object]] = {}
@@ -88,10 +95,16 @@ class Writer:
         if kind is set or kind is frozenset:
             items = list(value) if all(map(_has_fixed_hash, value)) else sorted(value, key=self._sketch)
         else:
-            items = list(_inside(value))
+            items = list(_inside(self._without_addresses(value) if kind is dict else value))
         if not SMALL.issuperset(map(type, items)):
             items = list(map(self._token, items))
         return digest_of((kind.__name__, items))
+
+    def _without_addresses(self, table: dict[Any, Any]) -> dict[Any, Any]:
+        for name in SCHEMA_NAMES:
+            if type(text := table.get(name)) is str:
+                table[name] = ADDRESS.sub(lambda found: self._addresses.get(found[0], found[0]), text)
+        return table
 
     def _sketch(self, value: Any) -> bytes:
         """Return a key that orders the members of a set. A tie can only make equal sets look different."""
@@ -126,7 +139,10 @@ def code_digest(code: CodeType) -> bytes:
         code.co_freevars,
         code.co_cellvars,
     )
-    return digest_of((code.co_code, code.co_exceptiontable, counts, names, _constant(code.co_consts)))
+    constants = code.co_consts
+    if is_salted(code):
+        constants = tuple(0 if type(one) is int else one for one in constants)
+    return digest_of((code.co_code, code.co_exceptiontable, counts, names, _constant(constants)))
 
 
 def _constant(value: Any) -> object:
