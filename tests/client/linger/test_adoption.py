@@ -6,16 +6,19 @@ import time
 from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
+from noria.client.job import guard
 from noria.client.job.guard import Guard
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.linger import closing, snapshot
 from noria.client.linger.lingering import Lingering
+from noria.client.linger.waiting import wait_while_lingering
 from noria.client.stored_jobs.chain import with_chain
 from noria.client.stored_jobs.store import explain_job, job_values
 from noria.client.wallet import Wallet
@@ -44,8 +47,8 @@ class Scripts(Verified):
         self.warnings = []
 
     def lingering(self, max_price=None):
-        guard = nullcontext(Guard(os.getpid()))
-        return Lingering(self.world.journal, 600, max_price, lambda _: guard, self.warnings.append)
+        started = nullcontext(Guard(os.getpid()))
+        return Lingering(self.world.journal, 600, max_price, lambda _: started, self.warnings.append)
 
     async def open(self, world, config):
         self.world = world
@@ -356,3 +359,46 @@ async def test_a_payment_closes_the_job_only_if_it_must_and_reports_a_slow_refun
     await world.spend(await world.contract.balance() - NOR // 20)
     assert (await world.contract.job(1)).state is JobState.CLOSING
     assert "refunds within about 20 min" in caplog.text
+
+
+async def test_a_convicted_or_ineligible_miner_prevents_adoption(world, monkeypatch):
+    stored = msgspec.json.decode(world.journal.snapshot(1), type=snapshot.Snapshot)
+    config = replace(world.kind.config, plan=replace(world.kind.config.plan, named=()), cover=object())
+    for conviction, price, is_refused in [(None, 1, False), (object(), 1, True), (None, None, True)]:
+        monkeypatch.setattr(snapshot, "read_conviction", AsyncMock(return_value=conviction))
+        monkeypatch.setattr(snapshot, "read_eligible_price", AsyncMock(return_value=price))
+        assert bool(await snapshot.objection_to_adopting(stored, config, world.contract, ())) == is_refused
+
+
+async def test_a_guard_that_wakes_during_a_claim_leaves_the_job_alone(world, monkeypatch):
+    stale = latest(world)
+    assert await world.kind.adopts()
+    order = guard._Order(b"", stale.session_key, "", client=-1, guard=-2)
+    assert guard._own_row(order, world.journal) is None
+    monkeypatch.setattr(guard, "_own_row", lambda *_: stale)
+    monkeypatch.delattr(guard, "open_requester_access")
+    assert await guard._close(order, world.journal)
+    assert [(row.state, row.is_alive) for row in world.journal.jobs()] == [
+        ("running", True),
+        ("closed", False),
+    ]
+
+
+async def test_a_guard_lets_a_pending_payment_go_first():
+    access = AsyncMock()
+    access.nonce.return_value = 5
+    access.final_nonce.side_effect = [4, 4, 5]
+    await guard._let_payments_pass(access, SimpleNamespace(requester=ACCOUNT))
+    assert access.wait_head.await_count == 2
+
+
+async def test_a_waiting_guard_keeps_its_row_fresh_and_obeys_an_older_releases_cancel(world):
+    row = latest(world)
+    world.journal._do("update jobs set updated = 0, lingers_until = ?", (time.time() + 90,))
+    order = guard._Order(b"", row.session_key, str(world.journal.path), client=-1, guard=row.pid)
+    waiting = asyncio.create_task(asyncio.to_thread(wait_while_lingering, msgspec.json.encode(order)))
+    await world.until(lambda: latest(world).updated)
+    assert not waiting.done()
+    world.journal.ask_close(row.id)
+    await world.until(waiting.done)
+    assert waiting.result()
