@@ -49,6 +49,8 @@ from noria.client.random_streams import UnrepeatableRandomNumbers as Unrepeatabl
 from noria.client.receipt_files import verify_receipt_file as verify_receipt_file
 from noria.client.remote import CannotLoad as CannotLoad
 from noria.client.remote import Remote as Remote
+from noria.client.resume.errors import ResumeError as ResumeError
+from noria.client.resume.errors import RunChanged as RunChanged
 from noria.client.wallet import Wallet as Wallet
 from noria.client.wallet import WalletError as WalletError
 from noria.client.wallet import open_wallet as open_wallet

@@ -227,6 +227,8 @@ def _backend(*, nesting_level: int | None = None, **settings: Any) -> NoriaBacke
 def _runner(
     *, local: bool = False, native: bool = False, executor: object = None, **settings: Any
 ) -> BatchRunner:
+    if settings.get("resume") is not None:
+        raise InvalidSetting("joblib groups its tasks differently in each run: remove resume, or use map")
     if executor is not None:
         if not isinstance(executor, Executor | LocalExecutor | NativeExecutor):
             kinds = "an Executor or a LocalExecutor, or a NativeExecutor"
@@ -234,6 +236,7 @@ def _runner(
         if local or native or settings:
             extra = min(settings, default="local" if local else "native")
             raise InvalidSetting(f"an executor has its own settings: remove {extra}")
+        executor._dispatcher.calls.refuse_resume("joblib, which groups its tasks differently in each run")
         if isinstance(executor, NativeExecutor):
             return _NativeRunner(executor, is_borrowed=True)
         return BatchRunner(executor, is_borrowed=True)
@@ -241,7 +244,7 @@ def _runner(
     if native:
         known = known - (LOCAL_SETTINGS - NETWORK_SETTINGS - {"max_workers"}) | NATIVE_SETTINGS
     if unknown := settings.keys() - known:
-        usable = ", ".join(sorted(known - {"audit"}))
+        usable = ", ".join(sorted(known - {"audit", "changed", "resume"}))
         raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {usable}")
     if native and local:
         own = inspect.signature(NativeExecutor.local).parameters.keys() & settings.keys()

@@ -121,9 +121,17 @@ class PreparedFunction:
             self._map_key = self._streams.next_key(b"map" + self._digest)
 
     def call(
-        self, positional: Sequence[object], named: Mapping[str, object] | None = None, *, index: int = 0
+        self,
+        positional: Sequence[object],
+        named: Mapping[str, object] | None = None,
+        *,
+        index: int = 0,
+        keys: Sequence[bytes] = (),
     ) -> Call:
-        """Encode one call. After `begin_map`, `index` is its position in the map."""
+        """Encode one call. After `begin_map`, `index` is its position in the map.
+
+        Here and below, `keys` replaces the keys of the calls' random streams.
+        """
         captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
         call = _briefly(captured.call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
@@ -131,9 +139,16 @@ class PreparedFunction:
             self._items.check(call)
         if not self._needs_keys(call):
             return call
-        return self._keyed(call, [self.key(positional, named or {}, index, call)], is_group=False)
+        usual = [self.key(positional, named or {}, index, call)]
+        return self._keyed(call, list(keys or usual), is_group=False)
 
-    def group(self, calls: list[tuple[Any, ...]], fuel: int | None = None, first: int = 0) -> Call:
+    def group(
+        self,
+        calls: list[tuple[Any, ...]],
+        fuel: int | None = None,
+        first: int = 0,
+        keys: Sequence[bytes] = (),
+    ) -> Call:
         """Encode several calls as one unit. It acts like `CALL_EACH`, or with `fuel` like `CALL_ISOLATED`.
 
         `first` is the position of the first call in its map.
@@ -143,12 +158,16 @@ class PreparedFunction:
             self._items.check(call)
         if not self._needs_keys(call):
             return call
-        keys = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
-        return self._keyed(call, keys, is_group=True)
+        usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
+        return self._keyed(call, list(keys or usual), is_group=True)
 
-    def chunk(self, calls: list[tuple[Any, ...]], first: int, chunksize: int) -> Call:
+    def chunk(
+        self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
+    ) -> Call:
         """Encode the calls of a map with a fixed `chunksize`. With size 1, the unit returns no list."""
-        return self.call(calls[0], index=first) if chunksize == 1 else self.group(calls, first=first)
+        if chunksize == 1:
+            return self.call(calls[0], index=first, keys=keys)
+        return self.group(calls, first=first, keys=keys)
 
     def key(
         self, positional: Sequence[object], named: Mapping[str, object], index: int, call: Call | None = None

@@ -111,6 +111,8 @@ class Call:
     """The `hash` of the steps of the arguments, which hold their code and the globals that only it reads."""
     needs_own_unit: bool = False
     """Whether a further call in this unit would repeat the initializer's change to a library."""
+    widens_positions: bool | None = None
+    """For a stored result: what `noria.work.results.positions` found in the input that gave it."""
 
     @property
     def archive(self) -> bytes:

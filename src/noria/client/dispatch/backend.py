@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
 from noria.work.functions import Arguments
+
+if TYPE_CHECKING:
+    from noria.client.resume.tier import Tier
 
 F_co = TypeVar("F_co", bound=Future[Any], covariant=True)
 
@@ -103,6 +106,9 @@ class Backend(Protocol[F_co]):
 
     def check_open(self) -> None:
         """Raise `RuntimeError` if the backend accepts no more calls."""
+
+    def resume_tier(self) -> Tier:
+        """Return what ``resume`` needs to know of this backend's calls."""
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""

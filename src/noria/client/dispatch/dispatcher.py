@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
-from noria.client.dispatch.backend import Backend, Items, MapPlan, MapUnit
+from noria.client.dispatch.backend import Backend, CallPlan, Items, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label, function_name
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.map_files import MapFiles
@@ -20,6 +20,16 @@ from noria.client.maps.reading import read_all
 from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
+StartGroup: TypeAlias = Callable[[Group], Any]
+
+
+def dispatcher_for(backend: Backend[F]) -> Dispatcher[F]:
+    """Return a dispatcher that uses the executor's resume folder, if it has one."""
+    if backend.calls.run is None:
+        return Dispatcher(backend)
+    from noria.client.resume.dispatcher import ResumingDispatcher
+
+    return ResumingDispatcher(backend, backend.calls.run)
 
 
 class Dispatcher(Generic[F]):
@@ -40,15 +50,20 @@ class Dispatcher(Generic[F]):
 
     def submit_with_files(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
         """Schedule a call whose files the caller has chosen."""
-        plan = self._backend.plan_call(fn, files)
+        return self.calls.name(
+            self._schedule(fn, arguments, files), call_label(function_name(fn), *arguments)
+        )
 
+    def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
+        return self._follow(self._backend.plan_call(fn, files), arguments)
+
+    def _follow(self, plan: CallPlan, arguments: Arguments) -> F:
         def start(function: object, values: Arguments) -> Any:
             return self.calls.start(plan.start, function, values)
 
-        future = self.calls.graph.submit(
+        return self.calls.graph.submit(
             self._backend.future_type, plan.prepare, plan.function, arguments, start
         )
-        return self.calls.name(future, call_label(function_name(fn), *arguments))
 
     def map(
         self,
@@ -69,21 +84,31 @@ class Dispatcher(Generic[F]):
         def read_items() -> Items:
             return [] if is_lazy else read_all(fn, iterables)
 
-        plan = self._backend.plan_map(fn, read_items, chunksize)
+        plan = self._plan_map(fn, read_items, chunksize)
         known = read_items()
         items = zip(*iterables, strict=False) if is_lazy else known
         files = MapFiles(self.calls.files, fn, kind_of(fn), items)
-        self.calls.counter.expect(len(known))
 
         submission = self.calls.next_submission()
-        units = _MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy)
+        units = MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy)
         groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
-        results = self.calls.map(units.start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy)
+        start, groups = self._route(fn, units, known, groups)
+        self.calls.counter.expect(len(known))
+        results = self.calls.map(start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy)
         return results if chunksize == 1 else each_result(results)
+
+    def _plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+        return self._backend.plan_map(fn, read_items, chunksize)
+
+    def _route(
+        self, fn: Callable[..., Any], units: MapUnits, known: Items, groups: Iterator[Group]
+    ) -> tuple[StartGroup, Iterator[Group]]:
+        """Return what starts a map's groups, and these."""
+        return units.start, groups
 
 
 @dataclass(frozen=True, slots=True)
-class _MapUnits:
+class MapUnits:
     """Turns the groups of one map into units."""
 
     calls: Submissions
@@ -107,6 +132,14 @@ class _MapUnits:
             raise
         counter.end_with(future, len(items))
         return future
+
+    def skip(self, group: Group) -> None:
+        """Count the calls of a group that needs no unit."""
+        first, items = group
+        self.files.skip(first)
+        if self.is_lazy:
+            self.calls.counter.expect(len(items))
+        self.calls.counter.end(len(items))
 
     def _chunk(self, items: Items, first: int) -> ChunkFuture:
         """Start calls as one unit, which becomes several if they cannot run together."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
@@ -21,6 +21,9 @@ from noria.client.maps.chunks import FUEL_PER_SECOND, ChunkSizer
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome
+
+if TYPE_CHECKING:
+    from noria.client.resume.tier import Tier
 
 REPEATED: Final = (
     "a long call of {} raised among short ones, so it runs again for its exception, and you pay for both "
@@ -44,13 +47,19 @@ class NetworkBackend:
         """Raise `RuntimeError` after shutdown or in a forked process."""
         self._job.check_open()
 
+    def resume_tier(self) -> Tier:
+        """Return what ``resume`` needs to know of this backend's calls."""
+        from noria.client.resume.sandbox import SandboxTier
+
+        return SandboxTier(self.sandbox, self.inputs.require)
+
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
 
         def start(function: PreparedFunction, arguments: Arguments) -> AnyNetworkFuture:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
             options = UnitOptions(kind=function.kind, label=call_label(function.name, *arguments))
-            encode = partial(function.call, *arguments)
+            encode = partial(function.call, *arguments, keys=files.streams)
             future, parts = self.inputs.unit(function, encode, files, is_single=True)
             return self._job.start(future, parts, options)
 
@@ -73,6 +82,7 @@ class NetworkBackend:
         self, name: str, archive: bytes, conclude: Callable[[Outcome], Any], shared: bytes, label: str
     ) -> AnyNetworkFuture:
         """Queue a prebuilt input. See `Executor.submit_archive`."""
+        self.calls.refuse_resume("submit_archive")
         options = UnitOptions(kind=(name, shared), label=label, is_bounded=True)
         _, _, files = self.sandbox.files.call(options.kind)
         parts = self.inputs.of_archive(name, archive, shared)
@@ -85,7 +95,7 @@ class NetworkBackend:
             is_bounded=True,
             origin=Origin(unit.submission, unit.first, None if chunksize == 1 else len(unit.calls)),
         )
-        encode = partial(function.chunk, unit.calls, unit.first, chunksize)
+        encode = partial(function.chunk, unit.calls, unit.first, chunksize, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)
         return self._job.start(future, parts, options)
 
@@ -100,7 +110,7 @@ class NetworkBackend:
             may_grow=unit.may_grow,
             origin=Origin(unit.submission, unit.first, len(unit.calls), unit.rerun, kept),
         )
-        encode = partial(self.inputs.chunk, function, unit.calls, fuel, unit.first)
+        encode = partial(self.inputs.chunk, function, unit.calls, fuel, unit.first, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)
         return self._job.start(future, parts, options)
 

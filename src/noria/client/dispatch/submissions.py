@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Callable, Iterator, Sized
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
@@ -17,6 +17,10 @@ from noria.client.maps.mapping import MapFuture, MapRun
 from noria.client.notebook.futures import ShownFuture
 from noria.client.progress import ProgressBar
 from noria.primitives.concurrency.interpreter_exit import interruptible
+from noria.primitives.errors import InvalidOption
+
+if TYPE_CHECKING:
+    from noria.client.resume.run import Run
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Future[Any])
@@ -49,6 +53,8 @@ class Submissions:
         self.counter = CallCounter()
         self.graph = TaskGraph(self.counter)
         self.bar: ProgressBar | None = None
+        self.run: Run | None = None
+        """The executor's use of its resume folder."""
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self._futures: weakref.WeakValueDictionary[int, Future[Any]] = weakref.WeakValueDictionary()
         self._numbers = itertools.count()
@@ -71,6 +77,11 @@ class Submissions:
         """Raise `RuntimeError` after `shutdown`."""
         if self.is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
+
+    def refuse_resume(self, what: str) -> None:
+        """Raise `InvalidOption` if the executor has a resume folder."""
+        if self.run is not None:
+            raise InvalidOption("resume", f"does not work with {what}: remove it, or use submit or map")
 
     def next_submission(self) -> int:
         """Return the number of a new ``submit`` or ``map``, by which a correction names it."""
@@ -139,7 +150,7 @@ class Submissions:
         if cancel_futures:
             self._cancel_unstarted()
         if stop_running:
-            self.files.abandon()
+            self._abandon()
         try:
             if cancel_futures or not self.graph.is_busy:
                 close(wait=may_wait)
@@ -151,12 +162,19 @@ class Submissions:
         except BaseException:
             # The wait was interrupted: leave nothing running in the background.
             self._cancel_unstarted()
-            self.files.abandon()
+            self._abandon()
             close(wait=False, cancel_queued=True, stop_running=True)
             raise
         finally:
             if wait and self.bar is not None:
                 self.bar.stop()
+        if may_wait and self.run is not None:
+            self.run.close()
+
+    def _abandon(self) -> None:
+        self.files.abandon()
+        if self.run is not None:
+            self.run.interrupt()
 
     def _cancel_unstarted(self) -> None:
         self.graph.cancel()

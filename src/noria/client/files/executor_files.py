@@ -102,6 +102,14 @@ class ExecutorFiles:
         self._empty = Snapshot([], self._base, bytes_max)
         self.snapshot()
 
+    @property
+    def sends_output(self) -> bool:
+        """Whether the output folder lies among ``files=``."""
+        output = self.output
+        return output is not None and any(
+            output.path.is_relative_to(self._base / name) for name in self._names
+        )
+
     def snapshot(self) -> Snapshot:
         """List the files of ``files=`` as they are now."""
         return Snapshot(self._names, self._base, self._bytes_max)
@@ -193,6 +201,12 @@ class ExecutorFiles:
         for line in lines:
             _say(line)
 
+    def source(self, kind: Hashable, snapshot: Snapshot, mounts: Mounts) -> FolderSource | None:
+        """Return the folder of a call whose trees are read, if it has one."""
+        if mounts or snapshot.shared:
+            return snapshot.source(mounts)
+        return self._least if self.has_folder(kind) else None
+
     def unit(
         self, kind: Hashable, snapshot: Snapshot, mounts: Mounts, calls: int = 1, *, has_future: bool = True
     ) -> UnitFiles:
@@ -203,13 +217,11 @@ class ExecutorFiles:
         NeedsOwnUnit
             If the unit has a folder and several `calls`.
         """
-        source = self._least if self.has_folder(kind) else None
-        if calls > 1 and (mounts or source):
+        source = self.source(kind, snapshot, mounts)
+        if calls > 1 and source is not None:
             raise NeedsOwnUnit
-        if mounts or snapshot.shared:
-            source = snapshot.source(mounts)
-            if mounts and self._is_confidential:
-                self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
+        if source is not None and mounts and self._is_confidential:
+            self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
         deliver = self.output.write if self.output else None if has_future else self._unsaved.discard
         on_scratch = None if self._is_confidential else partial(self._scratch.add, kind)
         review = self.lookups.review_of(kind, source)

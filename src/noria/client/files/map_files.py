@@ -12,6 +12,7 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.snapshot import Mounts, Snapshot
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.mapping import Group, chunked, numbered
+from noria.work.files.source import FolderSource
 from noria.work.guest.encoder import SCALARS
 
 Arguments: TypeAlias = tuple[Any, ...]
@@ -74,6 +75,17 @@ class MapFiles:
         unit = self._files.unit(self._kind, *own, len(calls), has_future=False)
         self._files.check_lookups(self._function, self._kind, calls[0], {}, unit)
         return unit
+
+    def source(self, position: int) -> FolderSource | None:
+        """Return the folder of a call that has no unit yet, or raise its refusal."""
+        own = self._own.get(position, (self._snapshot, {}))
+        if isinstance(own, Exception):
+            raise own
+        return self._files.source(self._kind, *own)
+
+    def skip(self, position: int) -> None:
+        """Forget a call that gets no unit."""
+        self._own.pop(position, None)
 
     @property
     def _has_folder(self) -> bool:

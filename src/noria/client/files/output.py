@@ -8,10 +8,11 @@ import stat
 import sys
 import threading
 import time
+from collections import UserDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.arguments import NUMBERED
 from noria.client.files.errors import FileNotWritten
@@ -36,6 +37,13 @@ class Streamed(NamedTuple):
 
 
 Content: TypeAlias = bytes | Streamed
+
+
+class FilesOnDisk(UserDict[str, Any]):
+    """Paths by name. Looking one up reads its file."""
+
+    def __getitem__(self, name: str) -> bytes:
+        return Path(self.data[name]).read_bytes()
 
 
 class OutputFolder:
@@ -122,6 +130,17 @@ class OutputFolder:
                 f"{str(self.path / other)!r}{more}; give each call its own file names, or use an empty "
                 "output folder"
             )
+
+    def set_aside(self, name: str, unit: bytes) -> None:
+        """Rename the file of an earlier unit to ``NAME.UNIT``, or to a random suffix if that is taken."""
+        last = name.rpartition("/")[2]
+        with self._lock:
+            self._refuse_links(name)
+            with self._parent(name, "") as (folder, _):
+                while not _publish(folder, last, _suffixed(last, f".{unit.hex()[:UNIT_DIGITS]}")):
+                    unit = os.urandom(UNIT_DIGITS)
+                with suppress(FileNotFoundError):
+                    os.unlink(last, dir_fd=folder)
 
     def _refuse_links(self, name: str) -> None:
         place = self.path

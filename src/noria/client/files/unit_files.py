@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
@@ -16,6 +16,10 @@ from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.results.decode import MalformedResult, file_error, has_exited, has_raised
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
+
+if TYPE_CHECKING:
+    from noria.client.resume.record import ResultRecord
+    from noria.work.functions import Call
 
 T = TypeVar("T")
 Review: TypeAlias = Callable[[Collection[str], Sequence[str]], str]
@@ -50,6 +54,8 @@ class UnitFiles:
         Says whether the call has missed a file.
     told
         The topics of the executor's earlier warnings about lost files.
+    record, streams
+        With ``resume``: what saves the result, and the key of each call's random stream.
     """
 
     source: FolderSource | None = None
@@ -63,6 +69,14 @@ class UnitFiles:
     returned: dict[str, bytes] = field(default_factory=dict)
     review: Review | None = None
     told: set[object] = field(default_factory=set)
+    record: ResultRecord | None = None
+    streams: Sequence[bytes] = ()
+
+    def note_call(self, call: Call) -> None:
+        """Learn what a unit for the sandbox sends."""
+        self.classes = call.classes
+        if self.record is not None:
+            self.record.describe(call)
 
     def catch_up(self, *, has_folder: bool) -> None:
         """Start with scratch space if its function has come to need it while the call waited for futures."""

@@ -46,6 +46,11 @@ class OpenArguments:
         self._plan = self._find((tuple(positional), dict(named)), 0)
         self._plans.clear()
 
+    def filled(self, values: list[object]) -> Arguments:
+        """Return the arguments with a value in place of each future, of which there must be one."""
+        assert self._plan is not None
+        return _filled(self._plan, values)
+
     def freeze(
         self, fn: Callable[..., Any], prepare: Prepare
     ) -> tuple[PreparedFunction, Callable[[list[object]], Arguments]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final
 
@@ -88,7 +88,7 @@ class JobInputs:
             function.name, call, has_folder=files.source is not None, kind=function.kind
         )
         parts = self.of_call(function, call, is_single=is_single)
-        files.classes = call.classes
+        files.note_call(call)
         return NetworkFuture(function.name, conclude, files), parts
 
     def of_call(self, function: PreparedFunction, call: Call, *, is_single: bool) -> tuple[Part, ...]:
@@ -112,11 +112,18 @@ class JobInputs:
         first, length = self._script_part(function)
         return first, make_part(archive[length:])
 
-    def chunk(self, function: PreparedFunction, calls: list[Arguments], fuel: int, first: int = 0) -> Call:
+    def chunk(
+        self,
+        function: PreparedFunction,
+        calls: list[Arguments],
+        fuel: int,
+        first: int = 0,
+        keys: Sequence[bytes] = (),
+    ) -> Call:
         """Group calls; raise `ArchiveTooLarge` if fewer would suit certificates, audits and shared arrays."""
-        call = function.group(calls, fuel, first)
+        call = function.group(calls, fuel, first, keys)
         for fits in (self._is_handy, self._suits_audits) if len(calls) > 1 else ():
-            if not fits(call) and fits(function.group(calls[:1], fuel, first)):
+            if not fits(call) and fits(function.group(calls[:1], fuel, first, keys[:1])):
                 raise ArchiveTooLarge(f"{len(calls)} calls have too much data for one unit; send fewer")
         return call
 

@@ -13,6 +13,8 @@ class ShownFuture(Future[T]):
 
     label = ""
     """The call with shortened arguments, such as ``train(0.1)``."""
+    is_reused = False
+    """Whether the result comes from the folder of ``resume``."""
 
     def _repr_html_(self) -> str:
         from noria.client.notebook.views import future_html

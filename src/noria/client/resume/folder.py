@@ -17,7 +17,7 @@ from noria.client.resume.errors import ResumeError
 from noria.primitives.disk.databases import Database, create_private
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder
-from noria.primitives.disk.storage_faults import remedy
+from noria.primitives.disk.storage_faults import is_disk_full, remedy
 
 NAME: Final = ".noria-resume"
 VERSION: Final = 1
@@ -134,7 +134,9 @@ class ResumeFolder:
 
     def _error(self, cause: Exception) -> ResumeError:
         cure = remedy(cause, f"delete {self.private}, and pay again for what it recorded")
-        return ResumeError(f"the resume folder {self.path} is unusable ({cause}): {cure}")
+        error = ResumeError(f"the resume folder {self.path} is unusable ({cause}): {cure}")
+        error.is_disk_full = is_disk_full(cause)
+        return error
 
 
 _OPEN: Final[list[ResumeFolder]] = []

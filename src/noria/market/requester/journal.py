@@ -499,11 +499,11 @@ class JobJournal:
         """Ban a miner for `BAN_SECONDS`."""
         self._do("insert or replace into bans values (?, ?, ?, ?)", (chain, miner, reason, time.time()))
 
-    def bans(self, chain: Hash32) -> dict[Address, StoredBan]:
-        """Return the bans in force."""
+    def bans(self, chain: Hash32, age_seconds: float | None = None) -> dict[Address, StoredBan]:
+        """Return the bans in force, or all up to an age."""
         rows = self._rows(
             "select miner, reason, at from bans where chain = ? and at > ?",
-            (chain, time.time() - BAN_SECONDS),
+            (chain, time.time() - (age_seconds or BAN_SECONDS)),
         )
         return {Address(miner): StoredBan(Address(miner), reason, at) for miner, reason, at in rows}
 

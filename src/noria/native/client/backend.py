@@ -9,7 +9,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
@@ -42,6 +42,10 @@ from noria.primitives.errors import InvalidOption
 from noria.work.functions import Arguments
 from noria.work.preludes.call_setup import CallSetup, call_setup
 
+if TYPE_CHECKING:
+    from noria.client.resume.tier import Tier
+    from noria.native.client.resume.unit import ResumedUnit
+
 T = TypeVar("T")
 
 CHUNK_NS: Final = 10**9
@@ -65,7 +69,7 @@ class NativeCalls:
     ) -> None:
         if type(trust_results) is not bool:
             raise TypeError(f"trust_results must be True or False, not {trust_results!r:.40}")
-        self._trusts = trust_results
+        self.trusts = trust_results
         check_env(setup.env)
         self.options = options
         self.limits = msgspec.structs.replace(options.header(), env=setup.env)
@@ -103,29 +107,34 @@ class NativeCalls:
                 option, f"applies to single calls, but {cause} groups them: remove one of the two"
             )
 
-    def seeded(self, fn: Callable[..., T]) -> Callable[..., T]:
+    def seeded(self, fn: Callable[..., T], keys: Sequence[bytes] = ()) -> Callable[..., T]:
         """Give one call of a function its random stream, if the executor has a seed."""
         if not self.streams.is_seeded:
             return fn
-        return partial(call_seeded, fn, self.streams.next_key(name_of(fn).encode()))
+        return partial(call_seeded, fn, keys[0] if keys else self.streams.next_key(name_of(fn).encode()))
 
     def prepare(self, fn: Callable[..., Any]) -> NativeFunction:
         """Copy a function."""
-        return NativeFunction(fn, self._builder, trusts=self._trusts, streams=self.streams)
+        return NativeFunction(fn, self._builder, trusts=self.trusts, streams=self.streams)
 
     def prepare_map(
-        self, fn: Callable[..., Any], items: Items, chunksize: int | None
-    ) -> Callable[[Items, int], NativeCall]:
-        """Copy a function for a map. Return an encoder of its calls, which takes the first one's position."""
+        self, fn: Callable[..., Any], items: Items, chunksize: int | None, *, is_resumed: bool
+    ) -> Callable[[MapUnit], NativeCall]:
+        """Copy a function for a map, and return an encoder of its units."""
         streams = self.streams
         target = partial(call_seeded, fn) if streams.is_seeded else fn
         function = self.prepare(target if chunksize else partial(call_isolated, call_some, target))
         function.expect(items)
+        if is_resumed:
+            # The first unit may come long after the fingerprint.
+            function.freeze()
         key = streams.next_key(b"map " + name_of(fn).encode()) if streams.is_seeded else b""
 
-        def encode(calls: Items, first: int) -> NativeCall:
+        def encode(unit: MapUnit) -> NativeCall:
+            calls = unit.calls
             if key:
-                calls = [(streams.key(key, index), *call) for index, call in enumerate(calls, first)]
+                keys = unit.files.streams or [streams.key(key, unit.first + at) for at in range(len(calls))]
+                calls = [(own, *call) for own, call in zip(keys, calls, strict=True)]
             return function.chunk(calls, chunksize) if chunksize else function.call((calls, CHUNK_NS))
 
         return encode
@@ -161,6 +170,12 @@ class NativeBackend:
         """Raise `RuntimeError` after shutdown or in a forked process."""
         self._lifetime.check_open()
 
+    def resume_tier(self) -> Tier:
+        """Return what ``resume`` needs to know of this backend's calls."""
+        from noria.native.client.resume.tier import NativeTier
+
+        return NativeTier(self.native)
+
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
         if getattr(fn, "__module__", None) == "dask.local":
@@ -174,7 +189,7 @@ class NativeBackend:
             refuse_disk_shuffle(fn, call.pieces[-1])
             return self._start(name, call, files, kind, label, may_split=files.calls > 1)
 
-        return CallPlan(self.native.seeded(fn), self.native.prepare, start)
+        return CallPlan(self.native.seeded(fn, files.streams), self.native.prepare, start)
 
     def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
@@ -183,11 +198,11 @@ class NativeBackend:
         items = read_items()
         name = name_of(fn)
         kind = kind_of(fn)
-        encode = self.native.prepare_map(fn, items, chunksize)
+        encode = self.native.prepare_map(fn, items, chunksize, is_resumed=self.calls.run is not None)
 
         def start(unit: MapUnit) -> NativeFuture[Any]:
             label = chunk_label(name, unit.calls, unit.first)
-            call = encode(unit.calls, unit.first)
+            call = encode(unit)
             may_split = chunksize is None and len(unit.calls) > 1
             return self._start(
                 name,
@@ -207,17 +222,24 @@ class NativeBackend:
         most = max(1, len(items) // window) if items else CHUNK_MAX
         return MapPlan(start, window, lambda: min(most, sizer.size()), partial(self._note, sizer))
 
-    def start_command(
-        self, argv: Sequence[AnyPath], nonce: bytes | None, label: str, record: AttemptRecord | None = None
-    ) -> NativeFuture[bytes]:
-        """Queue a command. See `NativeExecutor.submit_command`. A `record` replaces the nonce."""
+    def start_command(self, argv: Sequence[AnyPath], nonce: bytes | None, label: str) -> NativeFuture[bytes]:
+        """Queue a command. See `NativeExecutor.submit_command`."""
         words, _, files = self.native.files.call(None, argv, has_future=False)
         if not (command := tuple(map(os.fspath, words))):
             raise ValueError("the command is empty")
-        record = record or AttemptRecord(seed=nonce)
+        if self.calls.run is not None:
+            from noria.native.client.resume.commands import reused_command
+
+            if nonce is not None:
+                raise InvalidOption("nonce", "is chosen by resume: remove one of the two")
+            if reused := reused_command(self.calls.run, self.native, command, files):
+                return reused
+        resumed = self._resumed(files, None)
+        record = resumed.attempts if resumed else AttemptRecord(seed=nonce)
         call = self._header(record, command=command)
         output = self.native.files.output
         future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, output)
+        future.resumed = resumed
         return self._queue(future, record, call, (), files, command[0], label or " ".join(command)[:200])
 
     def clear(self) -> None:
@@ -228,6 +250,13 @@ class NativeBackend:
         # A unit that never ran has no fuel.
         with suppress(InvalidStateError):
             sizer.note(max(1, calls), unit.fuel // self.native.limits.cores, 0)
+
+    def _resumed(self, files: UnitFiles, sent: NativeCall | None) -> ResumedUnit | None:
+        if files.record is None:
+            return None
+        from noria.native.client.resume.unit import ResumedUnit
+
+        return ResumedUnit(files.record, sent, has_checkpoint=bool(self.native.limits.checkpoint))
 
     def _header(self, record: AttemptRecord, **what: Any) -> Call:
         return msgspec.structs.replace(self.native.limits, is_resumable=record.is_resumable, **what)
@@ -241,17 +270,18 @@ class NativeBackend:
         label: str,
         *,
         may_split: bool,
-        record: AttemptRecord | None = None,
         **how: bool,
     ) -> NativeFuture[Any]:
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
         needed = self._requirements.get(kind, sent.requirements) | sent.requirements
         self._requirements[kind] = needed
-        record = record or AttemptRecord()
+        resumed = self._resumed(files, sent)
+        record = resumed.attempts if resumed else AttemptRecord()
         call = self._header(record, python=sent.python)
         if not isinstance(self._job, LocalJob):
             call = needed.put_into(call)
         future = NativeFuture(name, sent.decode, call, files, self.native.files.output, may_split=may_split)
+        future.resumed = resumed
         return self._queue(future, record, call, self._shared.split(sent.pieces), files, kind, label, **how)
 
     def _queue(

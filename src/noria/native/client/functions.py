@@ -37,7 +37,7 @@ PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py
 class Decode(Protocol):
     """Returns the value in a unit's stdout, or raises its exception. The log has the call's misses."""
 
-    def __call__(self, stdout: bytes, log: bytes = b"", /) -> Any:  # noqa: D102
+    def __call__(self, stdout: bytes, log: bytes = b"", /, *, code: Sequence[Any] = ...) -> Any:  # noqa: D102
         ...
 
 
@@ -51,6 +51,8 @@ class NativeCall:
     """The payload. Calls share the first pieces, and the last one has the small parts of the arguments."""
     decode: Decode
     """It holds none of the pieces."""
+    code: Sequence[Any]
+    """The functions and classes that the result may refer to, by their numbers."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -181,7 +183,7 @@ class NativeFunction:
         pieces = *shared.pieces, b"".join(own)
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
             raise too_large(f"{self.name} with its arguments", size)
-        return NativeCall(PYTHON, image.needs.requirements, pieces, shared.decode)
+        return NativeCall(PYTHON, image.needs.requirements, pieces, shared.decode, image.reach.code)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections import UserDict
 from collections.abc import Callable, Mapping
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from noria.client.errors import failure
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
-from noria.client.files.output import OutputFolder, Streamed, saved_names
+from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed, saved_names
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import warn_of_job
 from noria.client.maps.chunks import LongCallFailed
@@ -27,6 +26,7 @@ from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.jail.worker import ESCAPE, clip
 from noria.native.outputs import split_output, split_result
+from noria.primitives.errors import OperationError
 from noria.primitives.types import Wei
 from noria.work.files.manifest import EMPTY_FOLDER, Entry
 from noria.work.files.source import FolderSource
@@ -34,6 +34,9 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.decode import MalformedResult, printable
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
+
+if TYPE_CHECKING:
+    from noria.native.client.resume.unit import ResumedUnit
 
 T = TypeVar("T")
 
@@ -79,6 +82,7 @@ class NativeFuture(NetworkFuture[T]):
         self._earlier_log = b""
         self._is_between_attempts = False
         self._may_retry = True
+        self.resumed: ResumedUnit | None = None
         # `AttemptSeries.order` sets these. The series holds the input, and so goes when the call ends.
         self.series: AttemptSeries | None = None
         self.record: AttemptRecord | None = None
@@ -111,7 +115,7 @@ class NativeFuture(NetworkFuture[T]):
     @property
     def files(self) -> Mapping[str, bytes]:  # type: ignore[override]
         """The files of `paths`. Looking one up reads it from the disk."""
-        return _Files(self.paths)
+        return FilesOnDisk(self.paths)
 
     def cancel(self) -> bool:
         """Cancel the call if it waits for an attempt. A running attempt goes on, but is the last."""
@@ -151,7 +155,9 @@ class NativeFuture(NetworkFuture[T]):
         finally:
             if self.done():
                 self.series = None
-            if not self._is_kept:
+            if self.done() and self.resumed is not None:
+                self._end_resumed(None if self._is_kept else result.release)
+            elif not self._is_kept:
                 result.release()
 
     def fail(self, error: BaseException) -> None:
@@ -161,7 +167,14 @@ class NativeFuture(NetworkFuture[T]):
             with suppress(OSError):
                 self.record.note_failure(None, is_final=True)
         self.series = None
+        self._end_resumed(None)
         super().fail(error)
+
+    def _end_resumed(self, release: Callable[[], None] | None) -> None:
+        resumed = self.resumed
+        self.resumed = None
+        if resumed is not None:
+            resumed.end(release)
 
     def _has_no_result(self) -> bool:
         return self.done() and (self.cancelled() or self.exception() is not None)
@@ -232,13 +245,18 @@ class NativeFuture(NetworkFuture[T]):
             # A call must not see the files of its neighbours.
             raise NeedsOwnUnit
         try:
-            value = decode(stdout, outcome.log)
+            usual = partial(decode, stdout, outcome.log)
+            value = self.resumed.decode(self._known(), usual) if self.resumed else usual()
         except Exception as error:
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):
                 raise
             raise LongCallFailed(last[0], error.with_traceback(None)) from None
         self._save(entries, call, files, reports.sought(outcome.log, call.command))
+        if self.resumed is not None:
+            self._is_kept = True
+            self.resumed.save(self._known(), value)
+            self._is_kept = False
         losses = reports.losses(outcome.log)
         if call.checkpoint and self._output is not None and not entries:
             losses.append(f"the checkpoint {call.checkpoint!r} is deleted: save results under another name")
@@ -260,7 +278,7 @@ class NativeFuture(NetworkFuture[T]):
             self._saved = saved_names(streams)
         try:
             files.hand_over(streams, result.unit_id, sought)
-        except (OSError, MalformedResult) as error:
+        except (OSError, MalformedResult, OperationError) as error:
             self._saved = {}
             self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
             raise
@@ -269,8 +287,3 @@ class NativeFuture(NetworkFuture[T]):
 def _is_own_fault(status: Status, late: float) -> bool:
     """Return whether a unit's last call would fail alone too. It began `late`, a share of its limit."""
     return status != Status.OUTPUT_LIMIT and (status != Status.OUT_OF_FUEL or late <= HEAD_START)
-
-
-class _Files(UserDict[str, Any]):
-    def __getitem__(self, name: str) -> bytes:
-        return Path(self.data[name]).read_bytes()

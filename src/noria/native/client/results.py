@@ -38,9 +38,9 @@ def decode_output(
     """Return a call's value, with a `Remote` for each pickle, or raise its exception.
 
     `code` went with the call by value, and the modules `sourced` as source. `trusts` loads each pickle.
-    Otherwise its methods run with the call's `setup`.
+    Otherwise its methods run with the call's `setup`. None stands for code that is no longer known.
     """
-    sent = SentCode(0, dict(enumerate(code)), ({},))
+    sent = SentCode(0, {number: one for number, one in enumerate(code) if one is not None}, ({},))
     opened = list[tuple[NativeRemote, Pickle]]()
 
     def receive(name: object, data: object, position: object, numbers: object) -> object:

@@ -32,9 +32,7 @@ def positions_finisher(name: str, call: Call) -> Callable[[Any, bytes], Any]:
     """Return a function that takes a call's result and its encoding, and widens or warns of its positions."""
     passes = call.passes_positions
     classes = {SimpleNamespace, *call.classes.values()}
-    widens = call.runtime == SCIENCE.runtime and not (
-        any(_marks_of_function(call.pieces[0])[:2]) or any(marks(call.pieces[-1], call.pieces[1:-1])[:2])
-    )
+    widens = widens_positions(call)
 
     def finish(value: Any, output: bytes) -> Any:
         if not ((widens or passes) and ARRAY in output and "numpy" in sys.modules):
@@ -51,6 +49,15 @@ def positions_finisher(name: str, call: Call) -> Callable[[Any, bytes], Any]:
         return value
 
     return finish
+
+
+def widens_positions(call: Call) -> bool:
+    """Return whether all 32-bit integers in a call's result count as positions."""
+    if call.widens_positions is not None:
+        return call.widens_positions
+    return call.runtime == SCIENCE.runtime and not (
+        any(_marks_of_function(call.pieces[0])[:2]) or any(marks(call.pieces[-1], call.pieces[1:-1])[:2])
+    )
 
 
 @lru_cache(maxsize=4)

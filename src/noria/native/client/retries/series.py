@@ -67,6 +67,8 @@ class AttemptSeries:
             label=self.label,
             folder=self._files(),
         )
+        if future.resumed is not None:
+            future.resumed.note_order(unit)
         future.series = self
         future.record = self.record
         future.canceller = self.job.stop_unit

@@ -1,0 +1,98 @@
+"""Whether a stored result was checked as well as this run asks."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from noria.client.resume.folder import ResumeFolder
+from noria.market.requester.verification.policy import VerificationPolicy
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.disk.databases import run_script
+from noria.primitives.types import Address, Hash32
+
+if TYPE_CHECKING:
+    from noria.market.requester.status import JobView
+
+SCHEMA: Final = """
+create table if not exists audited (run blob primary key);
+create table if not exists bans (chain blob, miner blob, until real, primary key (chain, miner, until));
+"""
+WEAKER: Final = "weaker checks"
+UNAUDITED: Final = "unfinished or failed audits"
+BANNED: Final = "a banned miner"
+
+
+class Checked(msgspec.Struct, frozen=True, array_like=True):
+    """The run that got a result, its shares of local runs and of audits, and the Unix time."""
+
+    run: bytes
+    sample: float
+    audit: float
+    at: float
+
+
+class Checks:
+    """The checks of one executor. A local one has no `policy`, and trusts no miner."""
+
+    def __init__(self, folder: ResumeFolder, policy: VerificationPolicy | None) -> None:
+        self.run = os.urandom(16)
+        self._query = folder.database.query
+        self._policy = policy
+        self._bans: dict[Hash32, dict[Address, float]] = {}
+        self._chains: set[Hash32] = set()
+        self._trusted: set[tuple[Hash32, Address]] = set()
+        with folder.database.transaction() as database:
+            run_script(database, SCHEMA)
+
+    def of(self, result: VerifiedResult) -> Checked:
+        """Return how a new result was checked."""
+        self._chains.update(signed.receipt.genesis_root for signed in result.replicas)
+        policy = self._policy
+        return Checked(self.run, policy.sample if policy else 0, policy.audit if policy else 0, time.time())
+
+    def objection(self, checked: Checked, result: VerifiedResult) -> str:
+        """Return why a stored result must run again; empty if it need not."""
+        if result.own_run or not result.replicas:
+            return ""
+        policy = self._policy
+        count = len(result.replicas)
+        if policy is None or count < policy.replicas or checked.sample < policy.sample:
+            return WEAKER
+        if count == 1 and checked.audit < policy.audit:
+            return WEAKER
+        if checked.audit and not self._query("select 1 from audited where run = ?", checked.run):
+            return UNAUDITED
+        miners = {(signed.receipt.genesis_root, signed.receipt.miner) for signed in result.replicas}
+        if any(self._banned_until(*miner) > checked.at for miner in miners):
+            return BANNED
+        self._trusted |= miners
+        return ""
+
+    def conclude(self, view: JobView | None, *, is_interrupted: bool) -> list[Address]:
+        """Store the verdicts of a closed job. Return the miners of reused results that are banned by now."""
+        if view is not None and view.audit:
+            has_failed = is_interrupted or view.problem or view.corrected or view.unchecked
+            if not has_failed:
+                self._query("insert or ignore into audited values (?)", self.run)
+        self._bans = {chain: self._read_bans(chain) for chain in self._chains}
+        return [miner for chain, miner in self._trusted if self._banned_until(chain, miner) > time.time()]
+
+    def _banned_until(self, chain: Hash32, miner: Address) -> float:
+        if chain not in self._bans:
+            self._bans[chain] = self._read_bans(chain)
+        return self._bans[chain].get(miner, 0)
+
+    def _read_bans(self, chain: Hash32) -> dict[Address, float]:
+        """Copy the journal's bans, also the expired ones, because the folder may outlive the journal."""
+        from noria.market.requester.journal import BAN_SECONDS, JobJournal
+
+        with closing(JobJournal()) as journal:
+            for miner, ban in journal.bans(chain, math.inf).items():
+                self._query("insert or ignore into bans values (?, ?, ?)", chain, miner, ban.at + BAN_SECONDS)
+        return dict(self._query("select miner, max(until) from bans where chain = ? group by miner", chain))

@@ -1,0 +1,94 @@
+"""``submit`` and ``map`` for an executor with a resume folder."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from dataclasses import replace
+from typing import Any, TypeVar, cast
+
+from noria.client.dispatch.backend import Backend, Items, MapPlan, ReadItems
+from noria.client.dispatch.dispatcher import Dispatcher, MapUnits, StartGroup
+from noria.client.files.unit_files import UnitFiles
+from noria.client.graph.arguments import OpenArguments
+from noria.client.maps.mapping import Group
+from noria.client.resume.function import ResumedFunction
+from noria.client.resume.maps import ResumedMap
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.run import Run
+from noria.primitives.hashes import blake3
+from noria.work.functions import Arguments
+
+F = TypeVar("F", bound=Future[Any])
+
+
+class ResumingDispatcher(Dispatcher[F]):
+    """Answers calls from the folder, and gives the other ones a `ResultRecord`."""
+
+    def __init__(self, backend: Backend[F], run: Run) -> None:
+        super().__init__(backend)
+        self._run = run
+        self._tier = backend.resume_tier()
+
+    def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
+        if getattr(fn, "__module__", None) == "dask.local":
+            self.calls.refuse_resume("Dask, whose tasks have new names in each run")
+        function = ResumedFunction(self._run, self._tier, fn)
+        found = OpenArguments(*arguments)
+        # The calls are counted in the script's order, and not in the order in which their futures end.
+        known = arguments
+        if found.futures:
+            known = found.filled([self._run.keys.get(future) for future in found.futures])
+        call = function.keyed(known, files.source)
+        key = call.key
+        record = ResultRecord(self._run, function.reader, [call], "one", _values(known))
+        if found.futures:
+            future = self._schedule_dependant(function, record, fn, arguments, files)
+        elif reused := function.reused(call, record.values, self._backend.future_type):
+            future = self.calls.start(lambda: cast("F", reused))
+        else:
+            record.attach(files)
+            future = super()._schedule(fn, arguments, files)
+        self._run.keys[future] = key
+        return future
+
+    def _schedule_dependant(
+        self,
+        function: ResumedFunction,
+        record: ResultRecord,
+        fn: Callable[..., Any],
+        arguments: Arguments,
+        files: UnitFiles,
+    ) -> F:
+        """Look a call up when its futures have their values, which may differ from an earlier run's."""
+        record.attach(files)
+        function.reader.freeze()
+        plan = self._backend.plan_call(fn, files)
+        (call,) = record.calls
+
+        def start(prepared: object, arrived: Arguments) -> Future[Any]:
+            function.identity.refresh()
+            digest, fingerprint = function.identity.call(*arrived)
+            call.key = blake3(call.key + digest)
+            call.fingerprint |= fingerprint
+            record.values = [*record.values, *_values(arrived)]
+            reused = function.reused(call, record.values, self._backend.future_type)
+            return reused or plan.start(prepared, arrived)
+
+        return self._follow(replace(plan, start=start), arguments)
+
+    def _plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
+        # A generator must not change the function between the backend's copy and the fingerprint.
+        read_items()
+        return super()._plan_map(fn, read_items, chunksize)
+
+    def _route(
+        self, fn: Callable[..., Any], units: MapUnits, known: Items, groups: Iterator[Group]
+    ) -> tuple[StartGroup, Iterator[Group]]:
+        resumed = ResumedMap(ResumedFunction(self._run, self._tier, fn), units, known)
+        return resumed.start, resumed.groups(groups)
+
+
+def _values(arguments: Arguments) -> list[object]:
+    positional, named = arguments
+    return [*positional, *named.values()]

@@ -1,0 +1,66 @@
+"""The calls of one ``submit`` or ``map``, as a resume folder knows them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Any
+
+from noria.client.graph.dependant import DependantFuture
+from noria.client.resume.future import ReusedFuture
+from noria.client.resume.reader import Reader
+from noria.client.resume.run import Run
+from noria.client.resume.tables import KeyedCall
+from noria.client.resume.tier import Tier
+from noria.primitives.hashes import blake3
+from noria.work.files.source import FolderSource
+from noria.work.functions import Arguments
+
+
+class ResumedFunction:
+    """A function as it is now.
+
+    Raises
+    ------
+    RunChanged
+        If the folder has results of another version.
+    CannotTravel, UnencodableValue
+        Here and in `keyed`, as in ``submit``.
+    """
+
+    def __init__(self, run: Run, tier: Tier, fn: object) -> None:
+        run.check_open()
+        self.run = run
+        self.identity = tier.identity(fn)
+        self.name = self.identity.name
+        self.reader = Reader(tier, self.name, fn)
+        bound, self._fingerprint = self.identity.call((), {})
+        self._digest = blake3(f"{tier.name} {self.name} ".encode(errors="replace") + bound)
+        run.admit(self.name, self._digest, self._fingerprint)
+
+    def keyed(self, arguments: Arguments, files: FolderSource | None) -> KeyedCall:
+        """Count a call, and return its key and fingerprint."""
+        digest, fingerprint = self.identity.call(*arguments)
+        folder = files.folder.id if files is not None and files.folder.entries else b""
+        key = self.run.next_key(blake3(self._digest + digest + folder))
+        return KeyedCall(self._digest, digest, key, fingerprint)
+
+    def unkeyed(self) -> KeyedCall:
+        """Return a stand-in for a call that cannot be sent."""
+        return KeyedCall(self._digest, b"", self.run.next_key(self._digest), self._fingerprint)
+
+    def reused(
+        self, call: KeyedCall, values: Sequence[object], kind: type[Future[Any]]
+    ) -> Future[Any] | None:
+        """Return a finished future with the properties of `kind`, or None if the call must run."""
+        self.run.look_up(self.name, call)
+        try:
+            reused = self.run.values.take(self.reader, call, {0: values})
+        except FileExistsError as error:
+            failed: DependantFuture[Any] = DependantFuture(kind)
+            failed.abandon(error.with_traceback(None))
+            return failed
+        if reused is None:
+            return None
+        return ReusedFuture(reused, partial(self.reader.tier.receipt, self.name, reused.result))

@@ -1,0 +1,50 @@
+"""Connect a stored result to this run's functions and classes.
+
+A result refers to them by labels, such as step numbers, which differ between runs. Its legend names them.
+A name is looked up only in what the present call would send, so a folder cannot choose other classes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+
+Code: TypeAlias = Mapping[str, object]
+"""The functions and classes of a unit, by their labels."""
+
+NAMESAKE: Final = "#"
+
+
+class Legend(msgspec.Struct, frozen=True):
+    """What the decoder needs to know of a unit's input. See `noria.work.functions.Call` for the rest."""
+
+    names: dict[str, str]
+    runtime: str = ""
+    positions: Annotated[int, msgspec.Meta(le=1 << 24)] = 0
+    """The number of calls that have step numbers of their own."""
+    passes_positions: bool = False
+    widens_positions: bool = False
+
+    def resolved(self, present: Code, *, trusts_order: bool) -> Code:
+        """Return the `present` code by the stored labels. Only their order tells namesakes apart."""
+        known = by_name(present.values())
+        return {
+            label: known[name]
+            for label, name in self.names.items()
+            if name in known and (trusts_order or NAMESAKE not in name)
+        }
+
+
+def by_name(code: Iterable[object]) -> dict[str, object]:
+    """Give each function and class a name of its own."""
+    groups: defaultdict[str, dict[int, object]] = defaultdict(dict)
+    for one in code:
+        groups[f"{getattr(one, '__module__', '')}:{getattr(one, '__qualname__', '')}"][id(one)] = one
+    return {
+        name if len(group) == 1 else f"{name}{NAMESAKE}{number}/{len(group)}": one
+        for name, group in groups.items()
+        for number, one in enumerate(group.values())
+    }

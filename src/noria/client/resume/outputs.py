@@ -1,0 +1,98 @@
+"""The files that a resume folder's calls have written to ``output``."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+import threading
+from collections.abc import Iterable, Mapping
+from functools import partial
+from pathlib import Path
+
+from noria.client.files.output import Content, OutputFolder, saved_names
+from noria.client.resume.tables import Tables
+from noria.work.files.manifest import CHUNK_BYTES
+
+
+class Outputs:
+    """Tells the user's files from those of earlier results, which make way when their call runs again.
+
+    With `replaces_all`, they make way for any call. The files of this run's results always stay.
+    """
+
+    def __init__(self, output: OutputFolder, tables: Tables, *, replaces_all: bool) -> None:
+        self.path = output.path
+        self._output = output
+        self._tables = tables
+        self._replaces_all = replaces_all
+        self._lock = threading.Lock()
+        self._current: set[str] = set()
+
+    def write(self, key: bytes, files: Mapping[str, Content], unit: bytes) -> dict[str, bytes]:
+        """Write a call's files like `OutputFolder.write`, and return their digests."""
+        names = saved_names(files)
+        digests = {name: _content_digest(files[name]) for name in names}
+        with self._lock:
+            new = []
+            for name, saved in names.items():
+                found = _file_digest(self.path / saved)
+                if found not in (None, digests[name]) and (former := self._former_unit(key, saved, found)):
+                    self._output.set_aside(saved, former)
+                    found = None
+                if found is None:
+                    new.append((saved, key, digests[name], unit))
+                self._current.add(saved)
+            # This comes first, so that the files of a killed run do not pass for the user's.
+            if new:
+                self._tables.write(("replace into outputs values (?, ?, ?, ?)", new))
+            self._output.write(files, unit)
+        return digests
+
+    def holds(self, key: bytes, digests: Mapping[str, bytes]) -> bool:
+        """Return whether a result's files are still there, or raise `FileExistsError` for an edited one."""
+        names = saved_names(digests)
+        is_complete = True
+        with self._lock:
+            for name, saved in names.items():
+                found = _file_digest(self.path / saved)
+                if found == digests[name]:
+                    continue
+                if found is not None and digests[name] and not self._former_unit(key, saved, found):
+                    raise FileExistsError(
+                        f"{str(self.path / saved)!r} has changed since its call wrote it: undo that to reuse "
+                        "the result, or move the file away to run the call again"
+                    )
+                is_complete = False
+            if is_complete:
+                self._current.update(names.values())
+        return is_complete
+
+    def _former_unit(self, key: bytes, name: str, digest: bytes | None) -> bytes | None:
+        """Return the unit that wrote a file, if the file may make way for the call with this key."""
+        rows = self._tables.query("select key, unit from outputs where name = ? and digest = ?", name, digest)
+        if rows and name not in self._current and (self._replaces_all or rows[0][0] == key):
+            return bytes(rows[0][1])
+        return None
+
+
+def _content_digest(content: Content) -> bytes:
+    return _digest([content] if isinstance(content, bytes) else content.pieces())
+
+
+def _file_digest(path: Path) -> bytes | None:
+    """Return None for a missing file, and a digest of no content for a link or a folder."""
+    try:
+        if not stat.S_ISREG(os.lstat(path).st_mode):
+            return b"other"
+        with path.open("rb") as file:
+            return _digest(iter(partial(file.read, CHUNK_BYTES), b""))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def _digest(pieces: Iterable[bytes]) -> bytes:
+    digest = hashlib.sha256()
+    for piece in pieces:
+        digest.update(piece)
+    return digest.digest()

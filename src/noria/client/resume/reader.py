@@ -1,0 +1,69 @@
+"""Write the legends of one function's units, and decode its stored results with them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from noria.client.resume.legends import NAMESAKE, Code, Legend, by_name
+from noria.client.resume.tier import Decoded, Encode, Tier
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.guest.encoder import SCALARS
+
+
+class Reader:
+    """Knows which code a function would send. Below, `values` are the arguments of a unit's calls."""
+
+    def __init__(self, tier: Tier, name: str, fn: object) -> None:
+        self.tier = tier
+        self.name = name
+        self._fn = fn
+        self._bare: dict[str, tuple[Any, Code]] = {}
+        self._encode: Encode | None = None
+
+    def freeze(self) -> Encode:
+        """Copy the function now, because the script may rebind its classes before a result is read."""
+        self._encode = self._encode or self.tier.encoder(self._fn)
+        return self._encode
+
+    def legend(self, sent: object, values: Sequence[object]) -> Legend:
+        """Return the legend of a unit that is about to run."""
+        legend = self.tier.legend(sent)
+        code = self.tier.code(sent)
+        known = by_name(code.values())
+        if any(NAMESAKE in name for name in known):
+            # Their order in a real unit depends on the executor's earlier calls.
+            known = by_name(self._present(values, legend.runtime)[1].values())
+        names = {id(one): name for name, one in known.items()}
+        labels = {label: names.get(id(one), "") for label, one in code.items()}
+        return msgspec.structs.replace(legend, names=labels)
+
+    def decode(
+        self,
+        legend: Legend,
+        result: VerifiedResult,
+        values: Sequence[object],
+        *,
+        is_kept: bool,
+        is_whole: bool,
+    ) -> Decoded:
+        """Decode a stored result, or raise `MalformedResult`.
+
+        `is_kept` says that the function has changed, and `is_whole` that `values` covers all its calls.
+        """
+        sent, present = self._present(values, legend.runtime)
+        is_alike = is_whole or present.keys() == self._present((), legend.runtime)[1].keys()
+        code = legend.resolved(present, trusts_order=is_alike and not is_kept)
+        return self.tier.decode(self.name, sent, legend, code, result)
+
+    def _present(self, values: Sequence[object], runtime: str) -> tuple[Any, Code]:
+        objects = [value for value in values if type(value) not in SCALARS]
+        if not objects and runtime in self._bare:
+            return self._bare[runtime]
+        sent = self.freeze()(objects, runtime)
+        present = sent, self.tier.code(sent)
+        if not objects:
+            self._bare[runtime] = present
+        return present

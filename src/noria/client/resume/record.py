@@ -1,0 +1,92 @@
+"""Save the result of one unit in the resume folder."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from noria.client.files.output import Content
+from noria.client.files.unit_files import UnitFiles
+from noria.client.resume.legends import Legend
+from noria.client.resume.reader import Reader
+from noria.client.resume.reuse import values_of
+from noria.client.resume.run import Run
+from noria.client.resume.stored import StoredResult, pack
+from noria.client.resume.tables import Finished, KeyedCall, Shape
+from noria.client.resume.tally import SAVED, UNSAVED
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.hashes import blake3
+
+MUTATED: Final = "items that changed during their map"
+
+
+@dataclass(slots=True, eq=False)
+class ResultRecord:
+    """Goes with a unit's `UnitFiles`. Its backend calls `describe`, and its future `save`.
+
+    Attributes
+    ----------
+    values
+        The arguments of the calls, until the unit is encoded.
+    is_unchanged
+        Says whether these still have the calls' keys and fingerprints.
+    seed
+        That of a native unit's nonces.
+    problem
+        Why the result must not be saved; empty if it may.
+    """
+
+    run: Run
+    reader: Reader | None
+    calls: list[KeyedCall]
+    shape: Shape
+    values: Sequence[object]
+    is_unchanged: Callable[[], bool] | None = None
+    legend: Legend = field(init=False)
+    seed: bytes = b""
+    problem: str = ""
+    _files: dict[str, bytes] = field(default_factory=dict)
+
+    def attach(self, files: UnitFiles) -> None:
+        """Join a unit, and note the files that it delivers."""
+        deliver = files.deliver
+        outputs = self.run.outputs
+        calls = self.calls
+        digests = self._files
+
+        def deliver_and_note(returned: Mapping[str, Content], unit: bytes) -> None:
+            if outputs is not None:
+                digests.update(outputs.write(calls[0].key, returned, unit))
+            elif deliver is not None:
+                digests.update(dict.fromkeys(returned, b""))
+                deliver(returned, unit)
+
+        files.streams = list(map(self.run.stream, calls))
+        files.deliver = deliver_and_note
+        files.record = self
+
+    def describe(self, sent: object) -> None:
+        """Take the legend of the encoded unit, and let go of the user's objects."""
+        assert self.reader is not None
+        self.legend = self.reader.legend(sent, self.values)
+        if self.is_unchanged is not None and not self.is_unchanged():
+            self.problem = MUTATED
+        self.reader = None
+        self.values = ()
+        self.is_unchanged = None
+
+    def save(self, result: VerifiedResult, value: Any) -> None:
+        """Commit a result whose files are written, given its decoded value, or raise `ResumeError`."""
+        run = self.run
+        returned = self.calls[: len(values_of(self.shape, value, len(self.calls)))]
+        if self.problem or not returned:
+            run.tally.add(UNSAVED.format(self.problem), len(returned))
+            return
+        legend = blake3(pack(self.legend))
+        run.tables.add_legend(legend, self.legend)
+        calls = [call.key + call.fingerprint.digest for call in self.calls]
+        checked = run.checks.of(result)
+        finished = Finished(calls, self.shape, legend, self._files, checked, StoredResult.of(result))
+        run.tables.finish(returned, self.seed, finished)
+        run.tally.add(SAVED, len(returned))

@@ -1,0 +1,143 @@
+"""Turn stored units into the values of single calls, unless these must run again."""
+
+from __future__ import annotations
+
+import threading
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from noria.client.files.output import saved_names
+from noria.client.resume.checks import Checks
+from noria.client.resume.outputs import Outputs
+from noria.client.resume.reader import Reader
+from noria.client.resume.tables import Finished, KeyedCall, Shape, Tables
+from noria.client.resume.tally import AGAIN, Tally
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.functions import MalformedResult
+
+OPEN_BYTES_MAX: Final = 64 << 20
+"""The size of the decoded chunks whose other calls may still come."""
+DAMAGED: Final = "damage in the folder"
+UNKNOWN_CODE: Final = "a class or function that cannot be found"
+DELETED: Final = "missing files"
+
+Neighbours: TypeAlias = Mapping[int, Sequence[object]]
+"""The arguments of those calls of a stored unit that this run knows, by their positions in it."""
+
+
+class Reused(NamedTuple):
+    """A call's value, and the unit that gave it. `files` is None if only `paths` has them."""
+
+    value: Any
+    result: VerifiedResult
+    log: bytes
+    files: dict[str, bytes] | None
+    paths: dict[str, Path]
+
+
+@dataclass(frozen=True, slots=True)
+class _Open:
+    """A decoded unit, with the values that no call has taken yet."""
+
+    finished: Finished
+    result: VerifiedResult
+    values: dict[int, Any]
+    log: bytes
+    files: dict[str, bytes] | None
+
+
+class StoredValues:
+    """Decodes each unit once, however this run groups and orders its calls. Thread-safe."""
+
+    def __init__(self, tables: Tables, checks: Checks, outputs: Outputs | None, tally: Tally) -> None:
+        self._tables = tables
+        self._checks = checks
+        self._outputs = outputs
+        self._tally = tally
+        self._lock = threading.RLock()
+        self._open: OrderedDict[int, _Open] = OrderedDict()
+        self._open_bytes = 0
+        self._objections: dict[int, str] = {}
+
+    def take(self, reader: Reader, call: KeyedCall, neighbours: Neighbours) -> Reused | None:
+        """Return a call's stored result, or None if it must run.
+
+        Raises
+        ------
+        FileExistsError
+            If the user has edited one of its files.
+        """
+        row = call.earlier
+        if row is None or row.result is None:
+            return None
+        is_kept = row.fingerprint != call.fingerprint.digest
+        with self._lock:
+            unit = self._objections.get(row.result) or self._pop(row.result)
+            unit = unit or self._decode(reader, row.result, neighbours, is_kept=is_kept)
+            if isinstance(unit, str):
+                self._objections[row.result] = unit
+                return self._refuse(unit)
+            finished = unit.finished
+            if row.position not in unit.values or finished.calls[row.position] != call.key + row.fingerprint:
+                return self._refuse(DAMAGED)
+            value = unit.values.pop(row.position)
+            self._keep(row.result, unit)
+        paths = {}
+        if self._outputs is not None:
+            if unit.files:
+                self._outputs.write(call.key, unit.files, unit.result.unit_id)
+            elif not self._outputs.holds(call.key, finished.files):
+                return self._refuse(DELETED)
+            paths = {name: self._outputs.path / saved for name, saved in saved_names(finished.files).items()}
+        self._tally.add_reused(finished.checked.run, is_kept=is_kept)
+        return Reused(value, unit.result, unit.log, unit.files, paths)
+
+    def clear(self) -> None:
+        """Free the values that no call has taken."""
+        with self._lock:
+            self._open.clear()
+            self._open_bytes = 0
+
+    def _refuse(self, reason: str) -> Reused | None:
+        self._tally.add(AGAIN.format(reason))
+        return None
+
+    def _decode(self, reader: Reader, number: int, neighbours: Neighbours, *, is_kept: bool) -> _Open | str:
+        finished = self._tables.finished(number)
+        if finished is None or (legend := self._tables.legend(finished.legend)) is None:
+            return DAMAGED
+        result = finished.result.result(VerifiedResult)
+        if objection := self._checks.objection(finished.checked, result):
+            return objection
+        arguments = [value for position in sorted(neighbours) for value in neighbours[position]]
+        is_whole = len(neighbours) == len(finished.calls)
+        try:
+            decoded = reader.decode(legend, result, arguments, is_kept=is_kept, is_whole=is_whole)
+        except MalformedResult:
+            return UNKNOWN_CODE
+        values = values_of(finished.shape, decoded.value, len(finished.calls))
+        return _Open(finished, result, dict(enumerate(values)), decoded.log, decoded.files)
+
+    def _pop(self, number: int) -> _Open | None:
+        if unit := self._open.pop(number, None):
+            self._open_bytes -= len(unit.result.output)
+        return unit
+
+    def _keep(self, number: int, unit: _Open) -> None:
+        while self._open_bytes > OPEN_BYTES_MAX:
+            self._pop(next(iter(self._open)))
+        if unit.values:
+            self._open[number] = unit
+            self._open_bytes += len(unit.result.output)
+
+
+def values_of(shape: Shape, value: Any, calls: int) -> list[Any]:
+    """Return the values of a unit's leading calls; none if the miner's answer has another shape."""
+    if shape == "one":
+        return [value]
+    if shape == "some":
+        value = value[0] if type(value) is tuple and [*map(type, value)] == [list, bool] else None
+    return value if type(value) is list and len(value) <= calls else []

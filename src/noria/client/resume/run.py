@@ -1,0 +1,189 @@
+"""One executor's use of a resume folder: it gives calls their keys, and notices changed functions."""
+
+from __future__ import annotations
+
+import os
+import threading
+import weakref
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import Future
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.job.warnings import ResultsCorrected, warn_of_job
+from noria.client.random_streams import KEY_BYTES, RandomStreams
+from noria.client.resume.checks import Checks
+from noria.client.resume.errors import RunChanged
+from noria.client.resume.folder import open_folder
+from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.outputs import Outputs
+from noria.client.resume.reuse import StoredValues
+from noria.client.resume.tables import KeyedCall, Row, Tables
+from noria.client.resume.tally import Tally
+from noria.market.requester.verification.policy import VerificationPolicy
+from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import InvalidOption
+from noria.primitives.hashes import blake3
+
+if TYPE_CHECKING:
+    from noria.market.requester.status import JobView
+
+CHANGES_MAX: Final = 5
+
+
+class Run:
+    """Holds the folder until `close`, or until it is collected. Any thread may call the methods.
+
+    Parameters
+    ----------
+    resume, changed
+        The executor's options.
+    files, streams
+        The executor's own.
+    policy
+        How its job checks results; None on this machine.
+
+    Attributes
+    ----------
+    withdraw
+        Set by an executor that prepays its units: cancels an earlier run's unit, given its nonce.
+    view
+        Set by an executor that may have audits: returns its job's snapshot.
+    open_units
+        The native units that have not ended.
+    keys
+        The key of each future of ``submit``.
+
+    Raises
+    ------
+    InvalidOption, ResumeError
+        If an option is invalid, or the folder cannot be used.
+    """
+
+    def __init__(
+        self,
+        resume: AnyPath | None,
+        changed: str | None,
+        files: ExecutorFiles,
+        streams: RandomStreams,
+        policy: VerificationPolicy | None = None,
+    ) -> None:
+        if resume is None:
+            raise InvalidOption("changed", 'needs a folder of earlier results, such as resume="sweep"')
+        if not isinstance(resume, str | os.PathLike) or not os.fspath(resume):
+            raise InvalidOption("resume", f'must name a folder, such as "sweep", not {resume!r:.40}')
+        if changed not in (None, "rerun", "keep"):
+            raise InvalidOption("changed", f'must be "rerun" or "keep", not {changed!r:.40}')
+        if files.sends_output:
+            raise InvalidOption(
+                "resume",
+                "would reuse nothing, because files= holds the output folder, which changes with each "
+                "result: name only the inputs in files=",
+            )
+        self.changed = changed
+        self.folder = open_folder(resume)
+        self._unlock = weakref.finalize(self, self.folder.close)
+        # Calls may still end while the interpreter exits.
+        self._unlock.atexit = False
+        self.tables = Tables(self.folder)
+        self.checks = Checks(self.folder, policy)
+        self.tally = Tally(os.fspath(resume), self.checks.run)
+        weakref.finalize(self, self.tally.say)
+        self.outputs = files.output and Outputs(files.output, self.tables, replaces_all=changed == "rerun")
+        self.values = StoredValues(self.tables, self.checks, self.outputs, self.tally)
+        self.withdraw: Callable[[bytes], object] | None = None
+        self.view: Callable[[], JobView | None] = lambda: None
+        self.open_units: set[object] = set()
+        self.keys: weakref.WeakKeyDictionary[Future[Any], bytes] = weakref.WeakKeyDictionary()
+        # Without a seed, a script's executors must draw different numbers.
+        salt = streams.next_key(b"resume")
+        self._salt = salt if streams.is_seeded else self.folder.fact("salt", salt)
+        self._owner = os.getpid()
+        self._lock = threading.Lock()
+        self._counts: Counter[bytes] = Counter()
+        self._functions: set[bytes] = set()
+        self._refusals: dict[bytes, str] = {}
+        self._is_interrupted = False
+
+    def check_open(self) -> None:
+        """Raise `RuntimeError` after `close` or in a forked process."""
+        if os.getpid() != self._owner:
+            raise RuntimeError(
+                f"this executor belongs to process {self._owner}; create a new one after a fork"
+            )
+        if not self._unlock.alive:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+
+    def admit(self, name: str, function: bytes, fingerprint: Fingerprint) -> None:
+        """Raise `RunChanged` at the first use of a changed function, even if its arguments are new."""
+        if function in self._refusals:
+            raise RunChanged(self._refusals[function])
+        # The name of a lambda does not say whether it is the same function.
+        is_checked = self.changed is None and function not in self._functions and "<lambda>" not in name
+        if is_checked and (former := self.tables.replaced_version(function, fingerprint)):
+            raise RunChanged(self._change(name, fingerprint, former))
+        self._functions.add(function)
+        self.tables.add_version(function, fingerprint)
+
+    def next_key(self, call: bytes) -> bytes:
+        """Return a key that covers a call's digest, and how often that came before."""
+        with self._lock:
+            self._counts[call] += 1
+            return blake3(b"%b %d" % (call, self._counts[call]))
+
+    def stream(self, call: KeyedCall) -> bytes:
+        """Return the key of a call's random stream. It must not depend on which other calls run."""
+        return blake3(self._salt + call.key)[:KEY_BYTES]
+
+    def look_up(self, name: str, call: KeyedCall) -> None:
+        """Find what earlier runs have left for a call, or raise `RunChanged`."""
+        rows = self.tables.rows(call.key)
+        call.earlier = next((row for row in rows if row.fingerprint == call.fingerprint.digest), None)
+        if self.changed == "rerun" or (call.earlier is not None and self._is_progress(call.earlier)):
+            return
+        call.earlier = next(filter(self._is_progress, rows), None)
+        if call.earlier is not None and self.changed is None:
+            # The call is counted, so it would pass for a new one if the user simply tried again.
+            self._refusals[call.function] = self._change(name, call.fingerprint, call.earlier.fingerprint)
+            raise RunChanged(self._refusals[call.function])
+
+    def place(self, seed: bytes) -> Path:
+        """Return the folder for the failed attempts of a native unit."""
+        return self.folder.private / "attempts" / seed.hex()
+
+    def interrupt(self) -> None:
+        """Note that running calls and audits are stopped, and let no result wait for room on the disk."""
+        self._is_interrupted = True
+        self.tables.abandon()
+
+    def close(self) -> None:
+        """Conclude after the last call, and unlock the folder."""
+        if not self._unlock.alive or os.getpid() != self._owner:
+            return
+        try:
+            banned = self.checks.conclude(self.view(), is_interrupted=self._is_interrupted)
+        finally:
+            self._unlock()
+            self.values.clear()
+            self.tally.say()
+        if banned:
+            warn_of_job(
+                f"this run has reused results of {checksum_address(banned[0])}, which is now banned: run the "
+                "script again to replace them",
+                ResultsCorrected,
+            )
+
+    def _is_progress(self, row: Row) -> bool:
+        """Return False for a call that has only failed, so that its function may be corrected."""
+        return row.is_paid or any(self.place(row.seed).glob("checkpoint-*"))
+
+    def _change(self, name: str, fingerprint: Fingerprint, former: bytes) -> str:
+        changes = fingerprint.changes(self.tables.fingerprint(former))
+        more = f" and {len(changes) - CHANGES_MAX:,} more" * (len(changes) > CHANGES_MAX)
+        return (
+            f"{self.folder.path} has calls of {name} from before a change to "
+            f'{", ".join(changes[:CHANGES_MAX])}{more}: pass changed="rerun" to run them again, or '
+            'changed="keep" if their results are still right'
+        )

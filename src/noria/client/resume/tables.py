@@ -1,0 +1,207 @@
+"""The calls and results in a resume folder's database."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+import msgspec
+
+from noria.client.files.output import FULL_SECONDS, RETRY_SECONDS
+from noria.client.job.warnings import MachineTrouble, warn_of_job
+from noria.client.resume.checks import Checked
+from noria.client.resume.errors import ResumeError
+from noria.client.resume.folder import ResumeFolder
+from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.legends import Legend
+from noria.client.resume.stored import StoredResult, pack, unpack
+from noria.primitives.disk.databases import run_script
+from noria.primitives.disk.storage_faults import write_problem
+
+SCHEMA: Final = """
+create table if not exists calls (
+    key blob, fingerprint blob, function blob, result integer, position integer, seed blob, is_paid integer,
+    primary key (key, fingerprint)
+);
+create index if not exists calls_of_function on calls (function, is_paid);
+create table if not exists results (id integer primary key, finished blob);
+create table if not exists versions (function blob, fingerprint blob, primary key (function, fingerprint));
+create table if not exists shared (digest blob primary key, value blob);
+create table if not exists outputs (name text primary key, key blob, digest blob, unit blob);
+"""
+LEGENDS_MAX: Final = 64
+
+Shape: TypeAlias = Literal["one", "each", "some"]
+"""What a unit returns: a call's value, the list of a fixed chunk, or the pair of an automatic one."""
+Change: TypeAlias = tuple[str, Sequence[Sequence[object]]]
+"""A statement, and the values for each of its runs."""
+
+
+class Row(NamedTuple):
+    """A call that has a `result`, or that a native unit with this `seed` has begun."""
+
+    fingerprint: bytes
+    result: int | None
+    position: int
+    seed: bytes
+    is_paid: bool
+
+
+@dataclass(slots=True)
+class KeyedCall:
+    """A call of this run.
+
+    Attributes
+    ----------
+    function, arguments
+        The digests of its function's name and of its arguments.
+    key
+        Covers these, its files, and its count among equal calls.
+    earlier
+        What an earlier run has left for it.
+    """
+
+    function: bytes
+    arguments: bytes
+    key: bytes
+    fingerprint: Fingerprint
+    earlier: Row | None = field(default=None, init=False)
+
+    @property
+    def result(self) -> int | None:
+        """The number of the stored result that may serve the call."""
+        return None if self.earlier is None else self.earlier.result
+
+
+class Finished(msgspec.Struct, frozen=True, array_like=True):
+    """A unit whose calls have returned.
+
+    Attributes
+    ----------
+    calls
+        The key and the fingerprint of each call, joined. They expose a damaged row of the table ``calls``.
+    legend
+        The digest of its `Legend`.
+    files
+        The digests of its files, by the names that it gave them. They are empty if it had no ``output``.
+    """
+
+    calls: list[bytes]
+    shape: Shape
+    legend: bytes
+    files: dict[str, bytes]
+    checked: Checked
+    result: StoredResult
+
+
+class Tables:
+    """Reads and writes a folder's calls. Any thread may call the methods, which raise `ResumeError`."""
+
+    def __init__(self, folder: ResumeFolder) -> None:
+        self._folder = folder
+        self.query = folder.database.query
+        self.legend = lru_cache(LEGENDS_MAX)(partial(_legend, folder))
+        self._abandoned = threading.Event()
+        with folder.database.transaction() as database:
+            run_script(database, SCHEMA)
+
+    def rows(self, key: bytes) -> list[Row]:
+        """Return a call's row for each fingerprint, the latest first."""
+        columns = "fingerprint, result, position, seed, is_paid"
+        rows = self.query(f"select {columns} from calls where key = ? order by rowid desc", key)
+        return list(map(Row._make, rows))
+
+    def finished(self, result: int) -> Finished | None:
+        """Return a stored unit, or None if it is damaged."""
+        rows = self.query("select finished from results where id = ?", result)
+        return unpack(rows[0][0], Finished) if rows else None
+
+    def fingerprint(self, digest: bytes) -> Fingerprint:
+        """Return a stored fingerprint. A damaged one has no parts."""
+        return Fingerprint(unpack(_shared(self._folder, digest), dict[str, bytes]) or {})
+
+    def replaced_version(self, function: bytes, fingerprint: Fingerprint) -> bytes | None:
+        """If a function with paid calls is new in this version, return the fingerprint of its latest one."""
+        versions = self.query("select fingerprint from versions where function = ? order by rowid", function)
+        if not versions or (fingerprint.digest,) in versions:
+            return None
+        paid = self.query("select 1 from calls where function = ? and is_paid = 1 limit 1", function)
+        return bytes(versions[-1][0]) if paid else None
+
+    def add_version(self, function: bytes, fingerprint: Fingerprint) -> None:
+        """Note that a function is used in this version."""
+        row = function, fingerprint.digest
+        if not self.query("select 1 from versions where function = ? and fingerprint = ?", *row):
+            self.write(("insert or ignore into versions values (?, ?)", [row]), _sharing({fingerprint}))
+
+    def add_legend(self, digest: bytes, legend: Legend) -> None:
+        """Store a legend under a digest."""
+        if _shared(self._folder, digest) != (packed := pack(legend)):
+            self.write(("replace into shared values (?, ?)", [(digest, packed)]))
+            self.legend.cache_clear()
+
+    def begin(self, calls: Sequence[KeyedCall], seed: bytes, *, is_paid: bool) -> None:
+        """Note the calls of a native unit that is prepaid, or that may leave a checkpoint."""
+        rows = [(call.key, call.fingerprint.digest, call.function, seed, is_paid) for call in calls]
+        statement = "replace into calls values (?, ?, ?, null, 0, ?, ?)"
+        self.write((statement, rows), _sharing({call.fingerprint for call in calls}))
+
+    def end_prepayment(self, calls: Sequence[KeyedCall], seed: bytes) -> None:
+        """Note that a unit from `begin` has failed or was withdrawn."""
+        rows = [(call.key, seed) for call in calls]
+        self.write(("update calls set is_paid = 0 where key = ? and seed = ?", rows))
+
+    def finish(self, calls: Sequence[KeyedCall], seed: bytes, finished: Finished) -> None:
+        """Store a unit as the result of these calls."""
+        rows = [(call.key, call.fingerprint.digest, call.function, at) for at, call in enumerate(calls)]
+        begun = [(call.key, seed) for call in calls if seed]
+        self.write(
+            ("delete from calls where key = ? and seed = ?", begun),
+            ("insert into results (finished) values (?)", [(pack(finished),)]),
+            ("replace into calls values (?, ?, ?, (select max(id) from results), ?, x'', 1)", rows),
+            _sharing({call.fingerprint for call in calls}),
+        )
+
+    def write(self, *changes: Change) -> None:
+        """Commit changes together, and ask for a flush. On a full disk, wait up to an hour for room."""
+        end = time.monotonic() + FULL_SECONDS
+        while True:
+            try:
+                with self._folder.database.transaction() as database:
+                    for statement, rows in changes:
+                        database.executemany(statement, rows)
+                break
+            except ResumeError as error:
+                may_pass = error.is_disk_full or write_problem(self._folder.private)
+                if not may_pass or self._abandoned.is_set():
+                    raise
+                # As an error, the warning would lose a paid result.
+                with suppress(Warning):
+                    warn_of_job(f"calls wait, because {error}", MachineTrouble)
+            if time.monotonic() > end:
+                self.abandon()
+            self._abandoned.wait(RETRY_SECONDS)
+        self._folder.after_flush(lambda: None)
+
+    def abandon(self) -> None:
+        """Stop waiting for room on the disk."""
+        self._abandoned.set()
+
+
+def _sharing(fingerprints: set[Fingerprint]) -> Change:
+    rows = [(each.digest, pack(each.parts)) for each in fingerprints]
+    return "insert or ignore into shared values (?, ?)", rows
+
+
+def _shared(folder: ResumeFolder, digest: bytes) -> object:
+    rows = folder.database.query("select value from shared where digest = ?", digest)
+    return rows[0][0] if rows else None
+
+
+def _legend(folder: ResumeFolder, digest: bytes) -> Legend | None:
+    return unpack(_shared(folder, digest), Legend)

@@ -1,0 +1,64 @@
+"""Tell the user how many results a run has reused, and why others ran again."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections import Counter
+from contextlib import suppress
+from typing import Final
+
+REUSED: Final = "reused {count} from {folder!r}"
+SAVED: Final = "saved {count}"
+KEPT: Final = "{count} came from before a change"
+REPEATED: Final = "an earlier executor of this process already returned {count}"
+AGAIN: Final = "{{count}} ran again because of {}"
+UNSAVED: Final = "{{count}} could not be saved because of {}"
+
+_OWN_RUNS: Final[set[bytes]] = set()
+
+
+class Tally:
+    """Counts results by the sentence that reports them. Thread-safe."""
+
+    def __init__(self, folder: str, run: bytes) -> None:
+        self._folder = folder
+        self._owner = os.getpid()
+        self._lock = threading.Lock()
+        self._counts: Counter[str] = Counter()
+        self._has_reused = False
+        _OWN_RUNS.add(run)
+
+    def add(self, sentence: str, count: int = 1) -> None:
+        """Count results."""
+        with self._lock:
+            self._counts[sentence] += count
+
+    def add_reused(self, run: bytes, *, is_kept: bool) -> None:
+        """Count a result of an earlier `run`. The first is announced, because an executor may stay open."""
+        if not self._has_reused:
+            self._has_reused = True
+            _say(f"resuming from {self._folder!r}")
+        self.add(REUSED)
+        self.add(KEPT, is_kept)
+        self.add(REPEATED, run in _OWN_RUNS)
+
+    def say(self) -> None:
+        """Print the counts since the last time, if there are any."""
+        if self._owner != os.getpid():
+            return
+        with self._lock:
+            counts = +self._counts
+            self._counts.clear()
+        sentences = [
+            sentence.format(count=f"{count:,} result{'s' * (count != 1)}", folder=self._folder)
+            for sentence, count in ({REUSED: 0} | counts).items()
+        ]
+        if counts:
+            _say("; ".join(sentences))
+
+
+def _say(line: str) -> None:
+    with suppress(OSError, ValueError):
+        print(f"noria: {line}", file=sys.stderr)

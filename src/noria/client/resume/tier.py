@@ -1,0 +1,46 @@
+"""What resuming needs to know of the sandbox or the jail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol, TypeAlias
+
+from noria.client.resume.identity.fingerprint import Identity
+from noria.client.resume.legends import Code, Legend
+from noria.market.requester.verification.verified_result import VerifiedResult
+
+Encode: TypeAlias = Callable[[Sequence[object], str], Any]
+"""Encodes a call with these values for a runtime, without effect on the executor's own units."""
+
+
+class Decoded(NamedTuple):
+    """A unit's value, its printed output, and its files if the result holds them."""
+
+    value: Any
+    log: bytes
+    files: dict[str, bytes] | None
+
+
+class Tier(Protocol):
+    """Identifies calls and decodes stored results. `sent` is the tier's form of an encoded call."""
+
+    name: str
+    """A part of each key, so that one tier never answers for another."""
+
+    def identity(self, fn: Any, /) -> Identity:
+        """Identify a function as it is now."""
+
+    def encoder(self, fn: Any, /) -> Encode:
+        """Copy a function as an executor's first."""
+
+    def code(self, sent: Any, /) -> Code:
+        """Return the functions and classes that a unit's result may refer to."""
+
+    def legend(self, sent: Any, /) -> Legend:
+        """Return a unit's legend, still without names."""
+
+    def decode(self, name: str, sent: Any, legend: Legend, code: Code, result: VerifiedResult, /) -> Decoded:
+        """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
+
+    def receipt(self, name: str, result: VerifiedResult, /) -> object:
+        """Return what the executor's futures give as their receipt."""

@@ -1,0 +1,1 @@
+"""What ``resume=`` needs for native calls, beyond `noria.client.resume`."""

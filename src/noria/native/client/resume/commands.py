@@ -1,0 +1,27 @@
+"""``submit_command`` with a resume folder."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+from noria.client.files.unit_files import UnitFiles
+from noria.client.resume.function import ResumedFunction
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.run import Run
+from noria.native.client.future import NativeFuture
+from noria.native.client.resume.tier import NativeTier
+
+if TYPE_CHECKING:
+    from noria.native.client.backend import NativeCalls
+
+
+def reused_command(
+    run: Run, native: NativeCalls, command: tuple[str, ...], files: UnitFiles
+) -> NativeFuture[bytes] | None:
+    """Return the future of a finished command, or give its `files` a record and return None."""
+    function = ResumedFunction(run, NativeTier(native), None)
+    call = function.keyed((command, {}), files.source)
+    future = function.reused(call, (), NativeFuture)
+    if future is None:
+        ResultRecord(run, function.reader, [call], "one", ()).attach(files)
+    return cast("NativeFuture[bytes] | None", future)

@@ -1,0 +1,66 @@
+"""Identify native functions and commands, and decode their stored results."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from noria.client.resume.identity.fingerprint import Identity
+from noria.client.resume.legends import Code, Legend
+from noria.client.resume.tier import Decoded, Encode
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.native.client.functions import NativeCall, NativeFunction
+from noria.native.client.identity.calls import NativeIdentities
+from noria.native.client.reports import without_reports
+from noria.native.outputs import split_output
+
+if TYPE_CHECKING:
+    from noria.native.client.backend import NativeCalls
+
+
+class NativeTier:
+    """The `Tier` of the jail. None stands for the function of a command, and for its encoded call."""
+
+    name = "native"
+
+    def __init__(self, native: NativeCalls) -> None:
+        self._native = native
+        self._identities = NativeIdentities(native)
+
+    def identity(self, fn: Callable[..., Any] | None) -> Identity:
+        """Identify a function as it is now."""
+        return self._identities.command() if fn is None else self._identities.of(fn)
+
+    def encoder(self, fn: Callable[..., Any] | None) -> Encode:
+        """Copy a function as an executor's first."""
+        if fn is None:
+            return lambda _values, _runtime: None
+        builder = copy.copy(self._identities.builder)
+        builder.forget()
+        function = NativeFunction(fn, builder, trusts=self._native.trusts)
+        function.freeze()
+        return lambda values, _runtime: function.call(values)
+
+    def code(self, sent: NativeCall | None) -> Code:
+        """Label functions and classes by their numbers in the image."""
+        return {str(number): one for number, one in enumerate(sent.code if sent else ())}
+
+    def legend(self, _sent: NativeCall | None) -> Legend:
+        """Return an empty legend, because the names suffice."""
+        return Legend({})
+
+    def decode(
+        self, _name: str, sent: NativeCall | None, legend: Legend, code: Code, result: VerifiedResult
+    ) -> Decoded:
+        """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
+        value = split_output(result.output)[0]
+        if sent is not None:
+            value = sent.decode(value, result.log, code=[code.get(label) for label in legend.names])
+        return Decoded(value, without_reports(result.log), None)
+
+    def receipt(self, name: str, result: VerifiedResult) -> object:
+        """Return the miners' receipts."""
+        from noria.client.receipt_files import JobReceipt
+
+        return JobReceipt(name, result)

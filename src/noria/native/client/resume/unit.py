@@ -1,0 +1,117 @@
+"""Let a native unit continue what an earlier run has begun: its attempts, checkpoint or prepaid order."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final, TypeVar, cast
+
+from noria.client.resume.errors import ResumeError
+from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.tables import KeyedCall
+from noria.market.requester.units import WorkUnit
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.native.client.functions import NativeCall
+from noria.native.client.identity.calls import is_covered
+from noria.native.client.retries.record import AttemptRecord
+from noria.primitives.hashes import blake3
+
+T = TypeVar("T")
+
+MIXED: Final = Fingerprint({"the code between two attempts": b""})
+"""Marks a result that two versions have worked on. Only ``changed="keep"`` reuses it."""
+UNCOVERED: Final = "a module that ran again in the call"
+
+
+class ResumedUnit:
+    """Stands between a unit's future and its `ResultRecord`. The methods raise `ResumeError`.
+
+    Attributes
+    ----------
+    attempts
+        The unit's failed attempts, which give the same nonces in each run.
+    """
+
+    def __init__(self, record: ResultRecord, sent: NativeCall | None, *, has_checkpoint: bool) -> None:
+        self._record = record
+        self._run = run = record.run
+        self._is_prepaid = run.withdraw is not None
+        # A prepaid result may answer an earlier run's input, which numbered its classes differently.
+        self._reader = record.reader if self._is_prepaid else None
+        self._values = record.values if self._is_prepaid else ()
+        record.describe(sent)
+        begun = list(map(self._as_begun, record.calls))
+        self._is_kept = any(old is not new for old, new in zip(begun, record.calls, strict=True))
+        work = b"".join(call.key + call.fingerprint.digest for call in begun)
+        seed = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
+        record.seed = os.urandom(len(seed)) if record.problem else seed
+        self.attempts = self._attempts(record.seed)
+        self._withdraw_replaced()
+        if (self._is_prepaid or has_checkpoint) and not record.problem:
+            run.tables.begin(begun, seed, is_paid=self._is_prepaid)
+        if self._is_kept:
+            record.calls = [replace(call, fingerprint=call.fingerprint | MIXED) for call in record.calls]
+
+    def note_order(self, unit: WorkUnit) -> None:
+        """Prepare for the result of an attempt, which a later run may get."""
+        self._run.open_units.add(self)
+        if self._is_prepaid:
+            self._run.tables.add_legend(unit.input_id, self._record.legend)
+
+    def decode(self, result: VerifiedResult, usual: Callable[[], T]) -> T:
+        """Return a result's value or raise its exception: as `usual`, unless its input was another."""
+        if self._reader is None:
+            return usual()
+        legend = self._run.tables.legend(result.input_id)
+        if legend is None:
+            raise ResumeError(f"{self._run.folder.path} has lost the order of a result: run the script again")
+        if legend == self._record.legend:
+            return usual()
+        self._record.legend = legend
+        decoded = self._reader.decode(legend, result, self._values, is_kept=self._is_kept, is_whole=True)
+        return cast("T", decoded.value)
+
+    def save(self, result: VerifiedResult, value: Any) -> None:
+        """Commit a result whose files are written."""
+        if not is_covered(result.log):
+            self._record.problem = UNCOVERED
+        self._record.save(result, value)
+        if self.attempts.checkpoint is not None:
+            # The checkpoint is deleted next.
+            self._run.folder.flush()
+
+    def end(self, release: Callable[[], None] | None) -> None:
+        """End the unit. `release` lets the miner forget its last result, once the folder is flushed."""
+        run = self._run
+        run.open_units.discard(self)
+        # After a failure, the miner keeps the result.
+        with suppress(ResumeError):
+            if release is not None:
+                if self._is_prepaid:
+                    run.tables.end_prepayment(self._record.calls, self._record.seed)
+                run.folder.after_flush(release)
+            if not run.open_units:
+                # The job may close now, and could then acknowledge nothing.
+                run.folder.flush()
+
+    def _as_begun(self, call: KeyedCall) -> KeyedCall:
+        row = call.earlier
+        if row is None or row.result is not None or row.fingerprint == call.fingerprint.digest:
+            return call
+        return replace(call, fingerprint=self._run.tables.fingerprint(row.fingerprint))
+
+    def _attempts(self, seed: bytes) -> AttemptRecord:
+        return AttemptRecord(self._run.place(seed), seed)
+
+    def _withdraw_replaced(self) -> None:
+        run = self._run
+        if run.withdraw is None or run.changed != "rerun":
+            return
+        calls = self._record.calls
+        seeds = {row.seed for call in calls for row in run.tables.rows(call.key) if row.is_paid}
+        for seed in seeds - {b"", self._record.seed}:
+            run.withdraw(self._attempts(seed).nonce)
+            run.tables.end_prepayment(calls, seed)
