@@ -53,6 +53,8 @@ def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
     for row in rows:
         if row["lingering"]:
             yield f"job {row['job']} {row['lingering']}"
+        if row["detached"]:
+            yield f"job {row['job']} {row['detached']}"
     for state, refund in _REFUNDS.items():
         if state in states:
             yield f"the unspent budget of `{state}` jobs {refund}"
@@ -70,6 +72,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     yield "state", answer["state"] + (f", {answer['problem']}" if answer.get("problem") else "")
     if answer["lingering"]:
         yield "open", f"it {answer['lingering']}"
+    if answer["detached"]:
+        yield "open", f"it {answer['detached']}"
     yield "title", answer["title"]
     for line in confidentiality(answer["confidential"]):
         yield "enclaves", line

@@ -13,7 +13,7 @@ from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
 from noria.client.linger.closing import lingered_jobs
 from noria.client.stored_jobs.chain import warn_of_unread
-from noria.client.stored_jobs.store import linger_words
+from noria.client.stored_jobs.store import detached_words_of, linger_words
 from noria.client.wallet import faucet
 from noria.client.wallet_jobs import find_jobs
 from noria.market.requester.status import rough_duration
@@ -44,7 +44,14 @@ async def read_balance(node: str | None, owner: Address) -> tuple[Wei, list[dict
         }
         parameters = access.facts.parameters
         return wei, [
-            _locked(each, parameters, notes.get(each.job.number, "")) for each in found.jobs if each.locked
+            _locked(
+                each,
+                parameters,
+                notes.get(each.job.number, ""),
+                detached_words_of(each.job.number, access.genesis_root),
+            )
+            for each in found.jobs
+            if each.locked
         ]
 
 
@@ -62,11 +69,15 @@ async def read_child_balance(
     return Wei(found.balance), []
 
 
-def _locked(found: JobOnChain, parameters: Mapping[str, int], lingering: str = "") -> dict[str, Any]:
+def _locked(
+    found: JobOnChain, parameters: Mapping[str, int], lingering: str = "", detached: str = ""
+) -> dict[str, Any]:
     command = f"`noria job cancel {found.job.number}`"
     due = found.refund_block
     if lingering and due is None:
         returns = f"which {lingering}, as does a payment that needs this amount"
+    elif detached and due is None:
+        returns = f"which {detached}"
     elif found.job.state is not JobState.CLOSING or due is None:
         returns = (
             "which is open: it closes when its program ends, or within a minute of a kill; "

@@ -18,7 +18,7 @@ from noria.client.wallet_jobs import find_jobs
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import JobJournal, JournalError, StoredJob
+from noria.market.requester.journal import DETACHED, JobJournal, JournalError, StoredJob
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
@@ -142,7 +142,7 @@ async def end_stored_job(
 
 
 async def refund_unknown_jobs(access: RequesterAccess, wallet: Wallet, journal: JobJournal) -> None:
-    """End the wallet's jobs that the journal lacks, if any account could: they are over or past a deadline.
+    """End the wallet's unknown and detached jobs, if any account could: they are over or past a deadline.
 
     Any other such job may be running on another machine, and only its user can tell.
 
@@ -158,7 +158,7 @@ async def refund_unknown_jobs(access: RequesterAccess, wallet: Wallet, journal: 
         found.job
         for found in (await find_jobs(access, wallet.address, ended=0)).jobs
         if (0 < found.job.deadline <= now or (found.refund_block or found.block + 1) <= found.block)
-        and journal.find(found.job.number, access.genesis_root) is None
+        and ((row := journal.find(found.job.number, access.genesis_root)) is None or row.state == DETACHED)
     ]
     for job in over[:JOBS_MAX]:
         if 0 < job.deadline <= now:

@@ -15,7 +15,7 @@ from noria.client.stored_jobs.chain import Connect, read_on_chain, settle
 from noria.client.stored_jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_of, wallet_of
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import DELETED, JobJournal, StoredJob
+from noria.market.requester.journal import DELETED, DETACHED, JobJournal, StoredJob
 from noria.primitives.errors import OperationError
 
 END_SECONDS: Final = 120.0
@@ -85,6 +85,8 @@ async def _close(node: str | None, journal: JobJournal, stored: StoredJob, conne
             raise OperationError(
                 f"{access.url} follows a different chain: use --node to select a node on the job's chain"
             )
+        if stored.state == DETACHED:
+            journal.set_state(stored.id, "running")
         deadline = time.monotonic() + END_SECONDS
         while True:
             recovered = await _recover(access, wallet, journal, stored)

@@ -14,8 +14,16 @@ from msgspec.structs import replace
 from noria.bindings.market.values import JobState
 from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
+from noria.market.requester.detached_view import way_back, whereabouts
 from noria.market.requester.errors import OPENING_MAY_COME
-from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob, journal_path
+from noria.market.requester.journal import (
+    DELETED,
+    DETACHED,
+    JobJournal,
+    JournalError,
+    StoredJob,
+    journal_path,
+)
 from noria.market.requester.status import (
     ADOPTED,
     LINGERING,
@@ -118,6 +126,21 @@ def linger_words(job: StoredJob) -> str:
     return linger_note(job.number, (job.lingers_until or 0) - time.time()) if job.is_lingering else ""
 
 
+def detached_words(job: StoredJob) -> str:
+    """Return the words about a detached job, without their subject; empty for any other."""
+    if job.state != DETACHED or (view := view_of(job)) is None or view.detached is None:
+        return ""
+    return f"is detached: {whereabouts(view.detached)}. {way_back(job.number, view.detached)}"
+
+
+def detached_words_of(number: int, chain: Hash32) -> str:
+    """Return `detached_words` for a job on chain; empty if the user's journal is missing or damaged."""
+    if journal_path().exists():
+        with suppress(JournalError, OperationError), opened_journal() as journal:
+            return detached_words(job) if (job := journal.find(number, chain)) else ""
+    return ""
+
+
 def display_state(job: StoredJob) -> str:
     """Return the job's state, which is ``left`` if the job is orphaned."""
     if job.is_lingering:
@@ -143,6 +166,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "spent_wei": view.spent,
         "spent_earlier_wei": view.spent_earlier,
         "lingering": linger_words(job),
+        "detached": detached_words(job),
         "units": view.units,
         "done": view.done,
         "failed": view.failed,
@@ -205,6 +229,8 @@ def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") 
         )
     if stored.is_lingering:
         return Explanation(explanation.summary, (Reason(LINGERING, f"It {linger_words(stored)}."),))
+    if view is not None and not stored.is_alive and (words := detached_words(stored)):
+        return Explanation(explain(replace(view, state=DETACHED)).summary, (Reason(DETACHED, f"It {words}"),))
     if is_adopted(stored):
         text = "A later script has continued it, with an entry and a budget of its own."
         return Explanation(explanation.summary, (Reason(ADOPTED, text),))

@@ -84,12 +84,12 @@ def limits_of(cores: int | None, memory: str | int | None, time_limit: str | flo
     cores = 1 if cores is None else cores
     if type(cores) is not int or not 1 <= cores <= CORES_MAX:
         raise InvalidOption("cores_per_call", f"must be an integer from 1 to {CORES_MAX}, not {cores!r:.40}")
-    size = cores * MEMORY_BYTES_PER_CORE if memory is None else _amount(memory, {"": 1, **BYTE_UNITS})
+    size = cores * MEMORY_BYTES_PER_CORE if memory is None else quantity(memory, {"": 1, **BYTE_UNITS})
     if not MEMORY_BYTES_MIN <= size <= 2**53:
         raise InvalidOption(
             "memory", f'must be a size of at least 64 MiB, such as "16 GiB", not {memory!r:.40}'
         )
-    seconds = SECONDS if time_limit is None else _amount(time_limit, TIME_UNITS)
+    seconds = SECONDS if time_limit is None else quantity(time_limit, TIME_UNITS)
     if not 0 < seconds <= 2**32:
         raise InvalidOption(
             "time_limit", f'must be a time such as "90s", "30m", "6h" or "2d", not {time_limit!r:.40}'
@@ -98,7 +98,7 @@ def limits_of(cores: int | None, memory: str | int | None, time_limit: str | flo
     return Call(cores, int(size), math.ceil(seconds), b"")
 
 
-def _amount(value: object, units: Mapping[str, int]) -> float:
+def quantity(value: object, units: Mapping[str, int]) -> float:
     """Return a number with its unit applied; 0 if it is malformed."""
     found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) *([a-z]*)", str(value).strip().lower())
     return float(found[1]) * units.get(found[2], 0) if found else 0

@@ -29,6 +29,7 @@ import { units } from "./units.js";
 const TONES = {
   running: "good",
   lingering: "good",
+  detached: "good",
   ready: "good",
   left: "warn",
   silent: "warn",

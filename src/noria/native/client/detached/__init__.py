@@ -1,0 +1,1 @@
+"""Native jobs that go on without their client. See `docs/reference/compute/detaching.md`."""

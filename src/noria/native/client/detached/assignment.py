@@ -1,0 +1,214 @@
+"""The requester's state for one miner of a detached job, which is paid in advance."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from noria.market.messages import (
+    FOLDER_MISSING,
+    NATIVE_WINDOW,
+    Allow,
+    Collect,
+    Collected,
+    NativeOffer,
+    Result,
+    Welcome,
+)
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.status import AssignmentView
+from noria.native.client.assignment import NativeAssignment
+from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
+from noria.primitives.addresses import checksum_address
+from noria.work.units.receipts import Receipt
+
+KEPT_SECONDS: Final = 10.0
+"""A call from an earlier job is probably paid. It is prepaid only if its result takes longer than this."""
+DOWNLOADS_MAX: Final = 4
+"""Most large outputs of one miner that wait in memory, for their rest or for their files."""
+OUTDATED: Final = "it knows calls that the folder lacks, so the folder may be an old copy"
+
+
+class PrepaidAssignment(NativeAssignment):
+    """A `NativeAssignment` that writes to the order book before it sends, and whose voucher runs ahead.
+
+    Attributes
+    ----------
+    window
+        How many calls the miner takes.
+    is_closing
+        Whether the miner takes no more calls. Its results can still be collected.
+    has_caught_up
+        Whether the results that it had finished at some time since its greeting are all saved.
+    blocked_seconds
+        For how long it has been unreachable or full.
+    """
+
+    def __init__(
+        self,
+        channel: MinerChannel,
+        writer: JournalWriter,
+        machine: NativeOffer,
+        book: OrderBook,
+        on_change: Callable[[NativeUnit | None], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        super().__init__(channel, writer, machine, book.spools, on_change)
+        self._book = book
+        self._warn = warn
+        self.started = book.last_unit(channel)
+        self.window = 0
+        self.is_closing = False
+        self.has_caught_up = False
+        self.blocked_seconds = 0.0
+        self._confirmed_total = 0
+        self._last_saved = 0
+
+    def restore(self, order: OpenOrder) -> None:
+        """Take an order of an earlier process. One of an earlier job gets a new number."""
+        unit = order.unit
+        unit.began_at = self._clock()
+        if order.channel == channel_id(self.channel):
+            attempt = Attempt(unit, self, order.number, is_kept=False, is_sent=True)
+            self.attempts[attempt.number] = attempt
+            unit.attempts.append(attempt)
+        else:
+            self.kept.add(unit.work.unit_id)
+            self.start(unit)
+
+    # ------------------------------------------------------------ queries
+
+    @property
+    def takes_calls(self) -> bool:
+        """Whether the miner may get further calls now."""
+        return self.channel.is_ready and not (self.is_closing or self.lacks_room)
+
+    @property
+    def is_prepaid(self) -> bool:
+        """Whether the miner has confirmed all its calls, and a voucher for their whole limits."""
+        if not self.attempts:
+            return True
+        return (
+            self.channel.is_ready
+            and not self.is_cancelling
+            and all(each.is_accepted for each in self.pending)
+            and self.budget.received + self.reserved <= min(self._confirmed_total, self.budget.cap)
+        )
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the miner has all that it needs before the client leaves."""
+        if not self.attempts:
+            return super().is_settled
+        return not self.is_cancelling and self._confirmed_total >= min(self._advance(), self.budget.cap)
+
+    def view(self) -> AssignmentView:
+        """Return a snapshot."""
+        return replace(super().view(), window=self.window)
+
+    def watch(self, seconds: float, *, is_online: bool) -> None:
+        """Let time pass. A call never times out, because the miner can charge for it until the deadline."""
+        self.channel.has_orders.set()
+        pending = self.pending
+        self.lacks_room = self.lacks_room and not all(each.is_accepted for each in pending)
+        self.blocked_seconds = 0.0 if self.takes_calls else self.blocked_seconds + seconds * is_online
+        for attempt in pending:
+            attempt.ran_seconds += seconds * (attempt.is_accepted and not attempt.is_released)
+
+    # ------------------------------------------------------------ orders and vouchers
+
+    def on_welcome(self, welcome: Welcome) -> None:
+        """Order the calls again that the miner has lost."""
+        if max(welcome.known, default=0) > self.started:
+            self.channel.close(OUTDATED)
+            return
+        self.window = min(welcome.window, NATIVE_WINDOW)
+        self.is_closing = False
+        self.has_caught_up = False
+        self._confirmed_total = 0
+        super().on_welcome(welcome)
+
+    def begin_order(self, attempt: Attempt) -> None:
+        """Store the order. Its voucher follows in a poll, once the miner has accepted it."""
+        if attempt.number != self._last_saved:
+            self._book.save_order(attempt)
+            self._last_saved = attempt.number
+        attempt.is_sent = True
+
+    def on_accepted(self, attempt: Attempt) -> None:
+        """Send the voucher at once after the last order."""
+        super().on_accepted(attempt)
+        if attempt.number == self.started:
+            self.channel.has_news.set()
+
+    def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:
+        """Apply a refusal. A miner that is closing keeps its channel, for the results that it still has."""
+        if reason == "closing":
+            self.is_closing = True
+            reason = "machine"
+        if attempt.is_kept and self.is_closing:
+            reason = "busy"  # Another miner would charge for it again.
+        super().on_not_taken(attempt, reason, message)
+
+    def next_voucher(self) -> Allow | None:
+        """Return a voucher for the receipts and the whole limits of the accepted calls."""
+        stored = self.budget.allowed
+        if not (self.is_cancelling or self.channel.is_over):
+            self.budget.allow(self._advance())
+        voucher = super().next_voucher()
+        if self.budget.allowed > stored:
+            self._book.save_voucher(self.channel)
+        return voucher
+
+    def _advance(self) -> int:
+        fuel = sum(
+            each.unit.work.fuel_limit
+            for each in self.pending
+            if each.is_accepted and (not each.is_kept or each.ran_seconds > KEPT_SECONDS)
+        )
+        return self.budget.received + fuel * self.budget.price
+
+    # ------------------------------------------------------------ results
+
+    def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
+        """Apply the answer to a poll, which confirms its voucher."""
+        downloads = super().on_collected(poll, answer)
+        if poll.allow is not None:
+            self._confirmed_total = max(self._confirmed_total, int(poll.allow.total))
+        if len(self.attempts) <= answer.running + answer.queued:
+            self.has_caught_up = True
+        return downloads
+
+    def _on_failure(self, number: int, reason: str, message: str) -> None:
+        attempt = self.attempts.get(number)
+        if reason == "cancelled" and attempt is not None and not attempt.is_cancelled:
+            # A reorganisation has emptied the queue. Like a lost folder, that needs another order.
+            reason = FOLDER_MISSING
+        super()._on_failure(number, reason, message)
+
+    def _on_result(self, result: Result) -> bool:
+        if result.number in self.attempts or result.number in self._unsaved:
+            is_postponed = result.output is None and len(self._fetching) + len(self._unsaved) >= DOWNLOADS_MAX
+            return not is_postponed and super()._on_result(result)
+        if self.channel.receipts.has(result.index):
+            self.channel.to_acknowledge.add(result.number)
+        else:
+            self.channel.close(OUTDATED)
+        return False
+
+    def give_up(self, attempt: Attempt, problem: str) -> None:
+        """Withdraw an attempt that the miner has refused, failed or lost."""
+        if attempt.result is None:
+            super().give_up(attempt, problem)
+        elif not attempt.is_cancelled:
+            self._lose(attempt, attempt.result.replicas[0].receipt)
+
+    def _lose(self, attempt: Attempt, receipt: Receipt) -> None:
+        self._book.save_loss(attempt, receipt)
+        miner = checksum_address(self.claimant.miner)
+        self._warn(f"miner {miner} has lost a paid result: its call runs on another miner, and is paid again")
+        super().give_up(attempt, "has lost the call's result")

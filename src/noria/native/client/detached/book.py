@@ -1,0 +1,357 @@
+"""The order book: what a later process needs to continue a detached job.
+
+Each write survives a power cut. It precedes the order, voucher or acknowledgement that depends on it.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from noria.client.resume.stored import StoredResult, pack, unpack
+from noria.market.messages import NativeOffer
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.errors import JobError
+from noria.market.requester.lifecycle.parking import ParkedChannel, ParkedJob
+from noria.market.requester.units import Part, WorkUnit
+from noria.market.requester.verification.claim_checks import ClaimRules
+from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, split_input
+from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.result import NativeResult
+from noria.native.outputs import split_result, spooled
+from noria.primitives.disk.databases import Database
+from noria.primitives.disk.file_lock import try_lock
+from noria.primitives.disk.files import sync_folder
+from noria.primitives.types import Address
+from noria.work.files.manifest import Folder
+from noria.work.files.source import FolderSource
+from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+SCHEMA: Final = """
+create table if not exists job (id integer primary key check (id = 1), record blob not null);
+create table if not exists channels (id blob primary key, allowed text not null, last_unit integer not null);
+create table if not exists receipts (channel blob, receipt blob, primary key (channel, receipt));
+create table if not exists forgotten (miner blob primary key);
+create table if not exists inputs (id blob primary key, data blob not null);
+create table if not exists orders (
+    nonce blob primary key, miner blob not null, channel blob, number integer not null,
+    is_withdrawn integer not null, unit blob not null
+);
+create table if not exists results (nonce blob primary key, spool text not null, result blob not null);
+"""
+
+
+class OrderBookError(JobError):
+    """The records of a detached job cannot be read or written. The job itself stays open."""
+
+
+class JobRecord(msgspec.Struct, frozen=True):
+    """The folder's latest job.
+
+    Attributes
+    ----------
+    seconds
+        The time from its start to its deadline.
+    earlier
+        The wei that the folder's ended jobs have cost, including this one once it `is_over`.
+    """
+
+    parked: ParkedJob
+    rules: ClaimRules
+    chain: bytes
+    requester: Address
+    node: str
+    machines: tuple[NativeOffer, ...]
+    seconds: float
+    earlier: int
+    is_over: bool = False
+
+
+class _Unit(msgspec.Struct, frozen=True):
+    """A unit's exact input. Each part is its bytes, or the id of a row of ``inputs``, like the folder."""
+
+    parts: list[tuple[bytes, BlobId | None]]
+    folder: bytes | None
+    label: str
+
+
+class _Folder(msgspec.Struct, frozen=True):
+    manifest: bytes
+    places: list[tuple[BlobId, bytes, int]]
+
+
+@dataclass(frozen=True, slots=True)
+class OpenOrder:
+    """A call that may have reached its miner, and whose result is not saved."""
+
+    unit: NativeUnit
+    miner: Address
+    channel: bytes | None
+    number: int
+    is_withdrawn: bool
+
+
+def channel_id(channel: MinerChannel) -> bytes:
+    """Return the name under which the book keeps an assignment."""
+    claimant = channel.claimant
+    return msgspec.json.encode(
+        ParkedChannel(claimant.job, claimant.index, claimant.miner, channel.budget.price)
+    )
+
+
+class OrderBook:
+    """A folder with one detached job, its open orders and its collected results, by their calls' nonces.
+
+    Every method raises `OrderBookError` if the disk fails. `error` keeps the latest one.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.spools = folder / "spools"
+        self.error: OrderBookError | None = None
+        self._stored_inputs: set[bytes] = set()
+        with ExitStack() as stack:
+            try:
+                self.spools.mkdir(parents=True, exist_ok=True)
+                folder.chmod(0o700)
+                sync_folder(folder.parent)
+                if not try_lock(stack.enter_context((folder / "lock").open("a"))):
+                    raise OrderBookError(f"another executor uses {folder}: shut it down first")
+                path = folder / "orders-1.sqlite"
+                self._database = Database(path, SCHEMA, synchronous="FULL", error=self._failure)
+                stack.callback(self._database.close)
+                self._delete_unsaved_spools()
+            except OSError as error:
+                raise self._failure(error) from None
+            self._stack = stack.pop_all()
+
+    def close(self) -> None:
+        """Let another process open the book."""
+        self._stack.close()
+
+    def _delete_unsaved_spools(self) -> None:
+        saved = {name for (name,) in self._database.query("select spool from results")}
+        for path in self.spools.iterdir():
+            if path.name not in saved:
+                path.unlink()
+
+    def _failure(self, cause: object) -> OrderBookError:
+        self.error = OrderBookError(
+            f"the detached job's records in {self._folder} cannot be used ({cause}): make room on the disk "
+            "and try again. If they are damaged, stop the job with `noria job cancel`, and delete that folder"
+        )
+        return self.error
+
+    def _unpack(self, data: bytes, kind: type[S]) -> S:
+        if (found := unpack(data, kind)) is None:
+            raise self._failure("a record is damaged")
+        return found
+
+    def _decode(self, data: bytes, kind: type[S]) -> S:
+        # Amounts of wei exceed the integers of MessagePack.
+        try:
+            return msgspec.json.decode(data, type=kind)
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            raise self._failure("a record is damaged") from None
+
+    # ------------------------------------------------------------ the job and its money
+
+    def job(self) -> JobRecord | None:
+        """Return the latest job, without its channels."""
+        rows = self._database.query("select record from job")
+        return self._decode(rows[0][0], JobRecord) if rows else None
+
+    def save_job(self, record: JobRecord) -> None:
+        """Store a job. If it is over, its open orders keep only their miners."""
+        with self._database.transaction() as database:
+            database.execute("replace into job values (1, ?)", (msgspec.json.encode(record),))
+            if record.is_over:
+                database.execute("delete from channels")
+                database.execute("delete from receipts")
+                database.execute("delete from forgotten")
+                database.execute("delete from orders where is_withdrawn")
+                database.execute("update orders set channel = null")
+                database.execute("delete from inputs where not exists (select 1 from orders)")
+                self._stored_inputs.clear()
+
+    def channels(self) -> tuple[ParkedChannel, ...]:
+        """Return each assignment's voucher and receipts."""
+        found = []
+        for name, allowed in self._database.query("select id, allowed from channels"):
+            rows = self._database.query("select receipt from receipts where channel = ?", name)
+            channel = self._decode(name, ParkedChannel)
+            try:
+                receipts = tuple(decode_receipt(receipt).encode() for (receipt,) in rows)
+                found.append(msgspec.structs.replace(channel, allowed=int(allowed), receipts=receipts))
+            except (ReceiptError, ValueError):
+                raise self._failure("a receipt is damaged") from None
+        return tuple(found)
+
+    def last_unit(self, channel: MinerChannel) -> int:
+        """Return the highest unit number that may have been sent."""
+        rows = self._database.query("select last_unit from channels where id = ?", channel_id(channel))
+        return int(rows[0][0]) if rows else 0
+
+    def save_voucher(self, channel: MinerChannel) -> None:
+        """Store the total that a miner may charge."""
+        allowed = str(channel.budget.allowed)
+        self._database.query("update channels set allowed = ? where id = ?", allowed, channel_id(channel))
+
+    def forget(self, miner: Address) -> None:
+        """Give up a miner's open orders, and exclude it from the rest of the job."""
+        with self._database.transaction() as database:
+            database.execute("delete from orders where miner = ?", (miner,))
+            database.execute("replace into forgotten values (?)", (miner,))
+
+    def is_forgotten(self, miner: Address) -> bool:
+        """Return whether `forget` has excluded a miner."""
+        return bool(self._database.query("select 1 from forgotten where miner = ?", miner))
+
+    # ------------------------------------------------------------ orders
+
+    def order_counts(self) -> dict[Address, int]:
+        """Return the number of open orders of each miner that has any."""
+        return dict(self._database.query("select miner, count(*) from orders group by miner"))
+
+    def orders(self) -> list[OpenOrder]:
+        """Return the open orders, the oldest first. Their units have no callbacks."""
+        parts: dict[bytes, Part] = {}
+        folders: dict[bytes | None, FolderSource | None] = {None: None}
+        found = []
+        query = "select unit, miner, channel, number, is_withdrawn from orders order by rowid"
+        for data, *place in self._database.query(query):
+            stored = self._unpack(data, _Unit)
+            for _, blob in stored.parts:
+                if blob is not None and blob not in parts:
+                    parts[blob] = self._load_part(blob)
+            if stored.folder is not None and stored.folder not in folders:
+                folders[stored.folder] = self._load_folder(stored.folder)
+            call, _ = split_input(stored.parts[0][0])
+            work = WorkUnit(
+                PROGRAM,
+                tuple(Part(inline, None) if blob is None else parts[blob] for inline, blob in stored.parts),
+                call.fuel_limit,
+                on_result=lambda _: None,
+                on_error=lambda _: None,
+                label=stored.label,
+                folder=folders[stored.folder],
+            )
+            found.append(OpenOrder(NativeUnit(work, call), *place))
+        return found
+
+    def _input(self, name: bytes) -> bytes:
+        rows = self._database.query("select data from inputs where id = ?", name)
+        return bytes(rows[0][0]) if rows else b""
+
+    def _load_part(self, blob: BlobId) -> Part:
+        if blob_id(data := self._input(blob)) != blob:
+            raise self._failure("an input is damaged")
+        return Part(data, blob)
+
+    def _load_folder(self, name: bytes) -> FolderSource:
+        stored = self._unpack(self._input(name), _Folder)
+        places = {chunk: (Path(os.fsdecode(path)), offset) for chunk, path, offset in stored.places}
+        return FolderSource(Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX), places)
+
+    def save_order(self, attempt: Attempt) -> None:
+        """Store an order with its number and its exact input. The files stay where they are."""
+        work = attempt.unit.work
+        channel = attempt.assignment.channel
+        name = channel_id(channel)
+        inputs: dict[bytes, bytes] = {
+            part.blob: part.data for part in work.parts if part.blob and part.blob not in self._stored_inputs
+        }
+        folder = None
+        if work.folder is not None:
+            folder = b"folder " + work.folder.folder.id
+            if folder not in self._stored_inputs:
+                inputs[folder] = _pack_folder(work.folder)
+        parts = [(b"" if part.blob else part.data, part.blob) for part in work.parts]
+        unit = pack(_Unit(parts, folder, work.label.encode(errors="replace").decode()))
+        with self._database.transaction() as database:
+            database.executemany("replace into inputs values (?, ?)", inputs.items())
+            database.execute(
+                "replace into channels values (?, ?, ?)",
+                (name, str(channel.budget.allowed), attempt.assignment.started),
+            )
+            database.execute(
+                "replace into orders values (?, ?, ?, ?, 0, ?)",
+                (attempt.unit.call.nonce, channel.claimant.miner, name, attempt.number, unit),
+            )
+        self._stored_inputs.update(inputs)
+
+    def withdraw(self, nonce: bytes) -> None:
+        """Note that nobody wants a call any more. Its order stays until the miner confirms that."""
+        self._database.query("update orders set is_withdrawn = 1 where nonce = ?", nonce)
+
+    def drop_order(self, nonce: bytes) -> None:
+        """End an order that its miner is known not to run."""
+        self._database.query("delete from orders where nonce = ?", nonce)
+
+    # ------------------------------------------------------------ results
+
+    def save_loss(self, attempt: Attempt, receipt: Receipt) -> None:
+        """End an order whose miner has lost the paid result."""
+        with self._database.transaction() as database:
+            _end_order(database, attempt, receipt)
+
+    def save_result(self, attempt: Attempt) -> None:
+        """Store a complete result and its receipt, and end its order, in one step."""
+        assert attempt.result is not None
+        assert attempt.spool is not None
+        try:
+            if attempt.spool.exists():
+                with attempt.spool.open("rb") as file:
+                    os.fsync(file.fileno())
+                sync_folder(self.spools)
+        except OSError as error:
+            raise self._failure(error) from None
+        row = attempt.unit.call.nonce, attempt.spool.name, pack(StoredResult.of(attempt.result))
+        with self._database.transaction() as database:
+            database.execute("replace into results values (?, ?, ?)", row)
+            _end_order(database, attempt, attempt.result.replicas[0].receipt)
+
+    def result_count(self) -> int:
+        """Return the number of results that no script has taken."""
+        return int(self._database.query("select count(*) from results")[0][0])
+
+    def result(self, nonce: bytes) -> NativeResult | None:
+        """Return a collected result. Its `release` deletes it."""
+        if not (rows := self._database.query("select spool, result from results where nonce = ?", nonce)):
+            return None
+        name, data = rows[0]
+        result = self._unpack(data, StoredResult).result(NativeResult)
+        spool = self.spools / Path(name).name
+        files = spooled(split_result(result.status, result.output)[1], spool)
+        return replace(result, files=files, release=partial(self._release, nonce, spool))
+
+    def _release(self, nonce: bytes, spool: Path) -> None:
+        """Any thread may call this, also after `close`."""
+        with suppress(OrderBookError, OSError):
+            self._database.query("delete from results where nonce = ? and spool = ?", nonce, spool.name)
+            spool.unlink()
+
+
+def _end_order(database: sqlite3.Connection, attempt: Attempt, receipt: Receipt) -> None:
+    name = channel_id(attempt.assignment.channel)
+    database.execute("replace into receipts values (?, ?)", (name, receipt.encode()))
+    database.execute("delete from orders where nonce = ?", (attempt.unit.call.nonce,))
+
+
+def _pack_folder(source: FolderSource) -> bytes:
+    places = []
+    for chunk in source.folder.chunks:
+        if chunk in source.places:
+            path, offset = source.places[chunk]
+            places.append((chunk, os.fsencode(path.absolute()), offset))
+    return pack(_Folder(source.folder.manifest, places))

@@ -1,0 +1,55 @@
+"""Deal the calls of a detached job to its miners, so that all would finish at the same time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from noria.market.messages import NativeOffer
+from noria.native.calls import Call
+from noria.native.client.attempts import NativeUnit
+from noria.native.client.detached.assignment import PrepaidAssignment
+
+
+def machine_seconds(call: Call, machine: NativeOffer) -> float:
+    """Return a call's time limit, divided by the number of such calls that a machine runs at once."""
+    return call.seconds / max(1, min(machine.cores // call.cores, machine.memory_bytes // call.memory_bytes))
+
+
+def queue_seconds(assignment: PrepaidAssignment) -> float:
+    """Return how long a miner needs if each of its calls takes its whole limit."""
+    return sum(machine_seconds(each.unit.call, assignment.machine) for each in assignment.pending)
+
+
+class Dealer:
+    """One round of dealing. `available` is the wei that no cap holds."""
+
+    def __init__(self, assignments: Sequence[PrepaidAssignment], available: int) -> None:
+        self._seconds = {each: queue_seconds(each) for each in assignments}
+        self._slack = {each: each.slack for each in assignments}
+        self._spare = max(0, available + sum(min(0, slack) for slack in self._slack.values()))
+
+    def can_pay(self, unit: NativeUnit, miner: PrepaidAssignment) -> bool:
+        """Return whether a miner's cap covers a call's whole limit, or can be raised to do so."""
+        return self._missing(unit, miner) <= self._spare
+
+    def choose(self, unit: NativeUnit, miners: Sequence[PrepaidAssignment]) -> PrepaidAssignment | None:
+        """Return the miner that would finish a call first, among those with room and money."""
+        return min(
+            (
+                each
+                for each in miners
+                if each.takes_calls and len(each.attempts) < each.window and self.can_pay(unit, each)
+            ),
+            key=lambda each: self._seconds[each] + machine_seconds(unit.call, each.machine),
+            default=None,
+        )
+
+    def give(self, unit: NativeUnit, miner: PrepaidAssignment) -> None:
+        """Queue a call for its chosen miner."""
+        self._spare -= self._missing(unit, miner)
+        self._slack[miner] -= unit.work.fuel_limit * miner.budget.price
+        self._seconds[miner] += machine_seconds(unit.call, miner.machine)
+        miner.start(unit)
+
+    def _missing(self, unit: NativeUnit, miner: PrepaidAssignment) -> int:
+        return max(0, unit.work.fuel_limit * miner.budget.price - max(0, self._slack[miner]))

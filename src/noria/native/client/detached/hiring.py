@@ -1,0 +1,185 @@
+"""Find a folder's detached job on chain, or plan the one that succeeds it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+import msgspec
+
+from noria.bindings.access import CallReverted
+from noria.bindings.market.values import ChainAssignment, JobState
+from noria.bindings.sending import TransactionReverted
+from noria.market.requester.errors import JobError, JobStalled
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import OpenedJob
+from noria.market.requester.journal import DETACHED
+from noria.market.requester.lifecycle.parking import ParkedJob
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import split_input
+from noria.native.client.detached.book import JobRecord, OpenOrder
+from noria.native.client.detached.job import Surroundings, absence
+from noria.native.client.search import MinerOffer, no_machine
+from noria.native.client.thread import native_config
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Wei
+from noria.work.units.receipts import decode_receipt
+
+ASK_SECONDS: Final = 20.0
+RETRY_SECONDS: Final = 1.0
+
+Offers = tuple[dict[Address, MinerOffer], dict[Address, str]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Hiring:
+    """Gives a folder one job at a time.
+
+    Attributes
+    ----------
+    config, seconds
+        The program's terms for a new job, and the time until that job's deadline.
+    ask
+        Returns the offers for a unit, and the other miners' problems. Without addresses, it chooses.
+    fund
+        Tries to fill the wallet for a budget.
+    """
+
+    around: Surroundings
+    config: JobConfig
+    seconds: float
+    ask: Callable[[WorkUnit, Sequence[Address]], Awaitable[Offers]]
+    fund: Callable[[Wei], Awaitable[None]]
+
+    async def find(self) -> tuple[JobConfig, JobRecord] | None:
+        """Return the folder's job if it still runs. Close it if its deadline has passed."""
+        chain = self.around.chain
+        record = self.around.book.job()
+        if record is None or not self._is_own(record) or record.is_over:
+            return None
+        parked = record.parked
+        final = await chain.access.finalised_number()
+        opened = OpenedJob(parked.number, parked.block)
+        found = await chain.reopened(opened, PrivateKey(parked.session_key).address)
+        job = None if found is None else await chain.job(found.number)
+        if job is None and final < parked.block:
+            raise JobError(f"the node does not have job {parked.number} yet: try again when it has caught up")
+        if job is not None and job.state is JobState.ASSIGNED:
+            if (await chain.head()).timestamp < job.deadline:
+                return parked.configure(replace(self.config, rules=record.rules)), record
+            with suppress(CallReverted, TransactionReverted):  # A miner may be faster.
+                await chain.close(job.number)
+        rows = [] if job is None else await chain.assignments(job.number)
+        self.retire(record, rows)
+        return None
+
+    def _is_own(self, record: JobRecord) -> bool:
+        """Return whether a job has this chain and wallet. Raise `JobError` if not, and it has open orders."""
+        is_own = (record.chain, record.requester) == (
+            self.config.domain.genesis_root,
+            self.around.chain.requester,
+        )
+        if not is_own and self.around.book.order_counts():
+            raise JobError(
+                f"{self.around.folder} has prepaid calls in job {record.parked.number} of the wallet "
+                f"{checksum_address(record.requester)} at {record.node}: use that wallet and that "
+                "network, or another folder"
+            )
+        if not (is_own or record.is_over):
+            self.retire(record, [])
+        return is_own
+
+    def retire(self, record: JobRecord, rows: Sequence[ChainAssignment]) -> None:
+        """Record that a job is over, and report unexplained charges. Job recovery claims its refund."""
+        book = self.around.book
+        received = {
+            (each.job, each.miner): each.price
+            * sum(decode_receipt(receipt).fuel for receipt in each.receipts)
+            for each in book.channels()
+        }
+        uncollected = book.order_counts()
+        earlier = record.earlier
+        for charge in rows:
+            known = received.get((charge.job, charge.miner), 0)
+            earlier += max(charge.committed, known)
+            if charge.committed > known and charge.miner not in uncollected:
+                self.around.notices.miners(
+                    f"miner {checksum_address(charge.miner)} has charged "
+                    f"{exact_amount(charge.committed - known)} more than the collected receipts. If it has "
+                    "taken that without working, a founder can expel it"
+                )
+        for row in self.around.journal.with_key(record.parked.session_key):
+            if row.state == DETACHED:
+                self.around.journal.set_state(row.id, "closing")
+        book.save_job(msgspec.structs.replace(record, earlier=earlier, is_over=True))
+
+    async def plan(self, first: WorkUnit | None, budget: int) -> tuple[JobConfig, JobRecord] | None:
+        """Plan a job for the results that miners have kept, and for units like `first`, if there are any."""
+        offers, kept = await self._keepers()
+        if first is not None:
+            others, problems = await self.ask(first, ())
+            if not (offers := offers | others):
+                raise no_machine(problems, 1)
+        elif kept:
+            first = kept[0].unit.work
+            budget = min(budget, sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept))
+        else:
+            return None
+        config = replace(self.config, plan=replace(self.config.plan, budget=Wei(budget)))
+        config = native_config(config, offers, split_input(first.parts[0].data)[0])
+        await self.fund(Wei(budget))
+        now = max(time.time(), (await self.around.chain.head()).timestamp)
+        # Money in a cap cannot move, so each cap starts empty, and follows the dealing.
+        plan = replace(config.plan, share=Wei(0), deadline=int(now + self.seconds) + 1)
+        parked = ParkedJob(PrivateKey.generate().secret, 0, 0, plan)
+        former = self.around.book.job()
+        record = JobRecord(
+            parked=parked,
+            rules=config.rules,
+            chain=config.domain.genesis_root,
+            requester=self.around.chain.requester,
+            node=config.node,
+            machines=tuple(msgspec.structs.replace(each.machine, kept=[]) for each in offers.values()),
+            seconds=self.seconds,
+            earlier=0 if former is None else former.earlier,
+        )
+        return parked.configure(config), record
+
+    async def _keepers(self) -> tuple[dict[Address, MinerOffer], list[OpenOrder]]:
+        """Return the miners that still have calls of the ended job, and these calls. Drop the others."""
+        book = self.around.book
+        orders = book.orders()
+        offers: dict[Address, MinerOffer] = {}
+        for miner, count in book.order_counts().items():
+            work = next(each.unit.work for each in orders if each.miner == miner)
+            offers[miner] = await self._offer_of(miner, work, count)
+        units = {(miner, unit) for miner, offer in offers.items() for unit in offer.machine.kept}
+        kept = []
+        for order in orders:
+            if (order.miner, order.unit.work.unit_id) in units:
+                kept.append(order)
+            else:
+                book.drop_order(order.unit.call.nonce)
+        if lost := len(orders) - len(kept):
+            self.around.notices.miners(
+                f"the detached job is over, and {lost:,} of its calls have no result at their miners: they "
+                "did not finish, or the results have expired. The script orders and pays them anew"
+            )
+        return {each.miner: offers[each.miner] for each in kept}, kept
+
+    async def _offer_of(self, miner: Address, work: WorkUnit, calls: int) -> MinerOffer:
+        """Ask a miner patiently, because this machine may just have woken."""
+        end = time.monotonic() + min(ASK_SECONDS, self.config.patience)
+        while True:
+            offers, problems = await self.ask(work, [miner])
+            if miner in offers:
+                return offers[miner]
+            if time.monotonic() > end:
+                raise JobStalled(absence(miner, calls, problems[miner], self.around.folder))
+            await asyncio.sleep(RETRY_SECONDS)

@@ -1,0 +1,471 @@
+"""A job whose miners hold all its calls and their whole pay, so that the client may leave."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from noria.bindings.access import ChainAccessError
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.assignment.session import MinerSession
+from noria.market.requester.detached_view import DetachedView
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, JobStalled
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
+from noria.market.requester.status import JobView, explain
+from noria.native.calls import split_input
+from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.detached.assignment import PrepaidAssignment
+from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBook, OrderBookError
+from noria.native.client.detached.dealing import Dealer, queue_seconds
+from noria.native.client.detached.waiters import Waiters
+from noria.native.client.job import (
+    BLOCK_SECONDS_MAX,
+    LOOKAHEAD_UNITS,
+    NO_MACHINE,
+    OFFLINE_SECONDS,
+    TICK_SECONDS_MAX,
+    WARN_SECONDS,
+)
+from noria.native.client.search import no_machine
+from noria.native.client.session import NativeSession
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import Address
+
+BLOCKED_SECONDS: Final = 15.0
+"""How long a miner that is unreachable or full keeps its share of the calls that it has not got."""
+CHAIN_SECONDS: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Surroundings:
+    """What the jobs of one folder share.
+
+    Attributes
+    ----------
+    folder
+        The resume folder, quoted for a shell.
+    """
+
+    chain: JobContract
+    transport: WorkTransport
+    journal: JobJournal
+    book: OrderBook
+    notices: Notices
+    folder: str
+
+
+class DetachedJob:
+    """Orders the calls of `waiters` and of the order book, and saves their results in the book.
+
+    It adopts the job of `record` if that has a number. It ends by parking, unless no order is open.
+
+    Attributes
+    ----------
+    error
+        Why it has ended.
+    refusal
+        The latest error of a call that no miner could take.
+    abandoned
+        The number of calls that the program has dropped before they had a miner.
+    is_superseded
+        Whether a reorganisation has changed its assignments, so that it must be adopted again.
+    """
+
+    def __init__(self, around: Surroundings, config: JobConfig, record: JobRecord, waiters: Waiters) -> None:
+        self._clock = asyncio.get_running_loop().time
+        self.lifecycle: JobLifecycle[PrepaidAssignment] = JobLifecycle(
+            self,
+            around.chain,
+            around.transport,
+            config,
+            journal=around.journal,
+            notices=around.notices,
+            clock=self._clock,
+        )
+        self.record = record
+        self.error: JobError | None = None
+        self.is_superseded = False
+        self.refusal: Exception | None = None
+        self.abandoned = 0
+        self._around = around
+        self._book = around.book
+        self._waiters = waiters
+        self._assignments = self.lifecycle.roster.current
+        self._units: dict[bytes, NativeUnit] = {}
+        self._waiting: dict[NativeUnit, None] = {}
+        self._withdrawn: dict[NativeUnit, Attempt] = {}
+        self._unrestored: dict[Address, list[OpenOrder]] = {}
+        self._failed = 0
+        self._lacks_money = False
+        self._warned: set[str] = set()
+        self._final_caps: dict[PrepaidAssignment, int] = {}
+        self._ticked_at = self._clock()
+        self._seen_head = 0
+        self._blockless_seconds = 0.0
+        self._stalled_seconds = 0.0
+        for order in self._book.orders():
+            order.unit.is_over = order.is_withdrawn
+            self._units[order.unit.call.nonce] = order.unit
+            self._unrestored.setdefault(order.miner, []).append(order)
+        self.lifecycle.park(self._has_orders)
+        if record.parked.number:
+            self.lifecycle.adopt(replace(record.parked, channels=self._book.channels()))
+        for nonce in list(waiters.units):
+            self.want(nonce)
+
+    async def run(self) -> None:
+        """Follow the job until it ends."""
+        await self.lifecycle.run(self._watch_chain())
+
+    def _has_orders(self) -> bool:
+        with suppress(OrderBookError):
+            return self.is_superseded or bool(self._book.order_counts())
+        return True
+
+    # ------------------------------------------------------------ the workload
+
+    def on_assigned(self, channel: MinerChannel) -> PrepaidAssignment:
+        """Make the job outlive this process, and give a miner its open orders."""
+        writer = self.lifecycle.writer
+        if not self._assignments:
+            self.record = replace(self.record, parked=self.lifecycle.parked())
+            self._book.save_job(self.record)
+            writer.detach()
+        miner = channel.claimant.miner
+        machines = dict(zip(self.record.parked.plan.named, self.record.machines, strict=False))
+        machine = machines.get(miner, NO_MACHINE)
+        warn = self._around.notices.miners
+        assignment = PrepaidAssignment(channel, writer, machine, self._book, self._on_change, warn)
+        for order in self._unrestored.pop(miner, []):
+            assignment.restore(order)
+            if order.unit.is_over:
+                self.withdraw(order.unit.call.nonce)
+        if self._book.is_forgotten(miner):
+            channel.exclude("you have given it up")
+        return assignment
+
+    async def serve(self, assignment: PrepaidAssignment, session: MinerSession) -> None:
+        """Carry an assignment's messages."""
+        await session.run(NativeSession(assignment, session.connection, self._fail).exchange)
+
+    def tick(self) -> float:
+        """Deal the waiting calls, raise the caps, and check the time limits."""
+        if self._book.error is not None:
+            raise self._book.error
+        if self.lifecycle.roster.superseded:
+            self.is_superseded = True
+            raise JobClosed("a reorganisation has changed the job")
+        self._end_withdrawn()
+        self._watch()
+        if self._assignments and not any(map(_is_awaited, self._assignments)):
+            self._deal()
+        self._fund()
+        return TICK_SECONDS
+
+    def on_funded(self) -> None:
+        """Do nothing: the next tick uses the money."""
+
+    def on_ended(self, error: JobError) -> None:
+        """Leave the orders with their miners."""
+        self.error = self.error or error
+
+    # ------------------------------------------------------------ units
+
+    def want(self, nonce: bytes) -> None:
+        """Order a waiter's call, unless it has an open order."""
+        work = self._waiters.units[nonce]
+        if (unit := self._units.get(nonce)) is None:
+            unit = NativeUnit(work, split_input(work.parts[0].data)[0])
+            self._units[nonce] = unit
+            self._waiting[unit] = None
+            return
+        self._waiters.begin(nonce)
+        if work.folder_id == unit.work.folder_id:
+            unit.work.folder = work.folder  # The files may have moved.
+
+    def abandon(self, nonce: bytes) -> None:
+        """Drop a call for which nobody waits, unless it has a miner."""
+        if (unit := self._units.get(nonce)) is not None and unit in self._waiting:
+            self.abandoned += 1
+            self._remove(unit)
+
+    def withdraw(self, nonce: bytes) -> None:
+        """Cancel a call. If its miner has finished it already, the result is paid and saved."""
+        self.abandon(nonce)
+        if (unit := self._units.get(nonce)) is not None:
+            unit.is_over = True
+            for attempt in [each for each in unit.attempts if not each.is_released]:
+                attempt.assignment.cancel(attempt)
+                self._withdrawn[unit] = attempt
+
+    def _end_withdrawn(self) -> None:
+        for unit, attempt in list(self._withdrawn.items()):
+            if attempt.number not in attempt.assignment.attempts:
+                self._on_change(unit)
+
+    def _remove(self, unit: NativeUnit) -> None:
+        del self._units[unit.call.nonce]
+        self._waiting.pop(unit, None)
+        self._withdrawn.pop(unit, None)
+
+    def _fail(self, unit: NativeUnit, error: Exception) -> None:
+        """End a call that no miner has."""
+        if not unit.is_over:
+            self._failed += 1
+            self.refusal = error
+            self._waiters.fail(unit.call.nonce, error)
+            self.withdraw(unit.call.nonce)
+
+    def _on_change(self, unit: NativeUnit | None) -> None:
+        """Save a complete result, or take back a call that its miner will not run."""
+        if unit is None:
+            return
+        nonce = unit.call.nonce
+        if not unit.attempts:
+            self._book.drop_order(nonce)
+            self._waiting[unit] = None
+            if unit.is_over:
+                self._remove(unit)
+                if nonce in self._waiters.units:
+                    self.want(nonce)
+        elif (attempt := unit.attempts[0]).result is not None and not attempt.missing:
+            self._book.save_result(attempt)
+            self._remove(unit)
+            self.lifecycle.writer.keep(attempt.result)
+            attempt.assignment.acknowledge(attempt)
+            self._waiters.answer(nonce)
+
+    # ------------------------------------------------------------ dealing
+
+    def _deal(self) -> None:
+        blocked = [each for each in self._assignments if each.blocked_seconds > BLOCKED_SECONDS]
+        unsent = [one for each in blocked for one in each.pending if not (one.is_sent or one.is_kept)]
+        self._lacks_money = False
+        if not (unsent or self._waiting):
+            return
+        dealer = Dealer(self._assignments, self.lifecycle.budget.available)
+        for attempt in unsent:
+            if (miner := dealer.choose(attempt.unit, self._candidates(attempt.unit)[0])) is not None:
+                attempt.assignment.cancel(attempt)
+                dealer.give(attempt.unit, miner)
+        passed_over = 0
+        for unit in list(self._waiting):
+            self._place(unit, dealer)
+            passed_over += unit in self._waiting
+            if passed_over == LOOKAHEAD_UNITS:
+                break
+
+    def _candidates(self, unit: NativeUnit) -> tuple[list[PrepaidAssignment], dict[Address, str]]:
+        """Return the miners that could run a call, and why the others cannot."""
+        objections = {each.claimant.miner: each.objection(unit) for each in self._assignments}
+        problems = {miner: problem for miner, problem in objections.items() if problem} | unit.problems
+        return [each for each in self._assignments if each.claimant.miner not in problems], problems
+
+    def _place(self, unit: NativeUnit, dealer: Dealer) -> None:
+        fitting, problems = self._candidates(unit)
+        if (miner := dealer.choose(unit, fitting)) is not None:
+            if self._waiters.begin(unit.call.nonce):
+                del self._waiting[unit]
+                unit.began_at = self._clock()
+                dealer.give(unit, miner)
+            else:
+                self._remove(unit)
+        elif any(each.is_closing or each.channel.is_over for each in self._assignments) and (
+            self._stalled_seconds < BLOCKED_SECONDS
+        ):
+            return  # A miner may have seen the deadline first. The next job then takes the call.
+        elif not fitting:
+            self._fail(unit, no_machine(problems, 1))
+        elif not any(dealer.can_pay(unit, each) for each in fitting):
+            self._lacks_money = True
+            if not any(each.attempts for each in self._assignments):
+                price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
+                message = (
+                    f"no miner's share of the remaining budget covers the {exact_amount(price)} that the "
+                    "call reserves: run the script again, with a higher budget or a lower time limit"
+                )
+                self._fail(unit, BudgetSpent(message))
+
+    def _fund(self) -> None:
+        """Raise each cap by exactly what it lacks, or by its part of the money that is left."""
+        lacking = {each: -slack for each in self._assignments if (slack := each.slack) < 0}
+        total = sum(lacking.values())
+        available = min(total, self.lifecycle.budget.available)
+        for assignment, missing in lacking.items():
+            amount = missing * available // total
+            if amount and self.lifecycle.may_raise and not assignment.budget.raising:
+                self.lifecycle.raise_cap(assignment.channel, amount)
+
+    # ------------------------------------------------------------ time
+
+    async def _watch_chain(self) -> None:
+        """Note which caps are final, and end at the deadline."""
+        chain = self._around.chain
+        seen: dict[PrepaidAssignment, int] = {}
+        seen_block = 0
+        while True:
+            await asyncio.sleep(CHAIN_SECONDS)
+            caps = {each: each.budget.cap for each in self._assignments}
+            with suppress(ChainAccessError):
+                head = await chain.head()
+                if caps and head.timestamp >= self.record.parked.plan.deadline:
+                    raise JobClosed(f"job {self.lifecycle.number} has passed its deadline")
+                if caps != seen or self.lifecycle.problem:
+                    seen = caps
+                    seen_block = head.number
+                elif caps != self._final_caps and await chain.access.finalised_number() >= seen_block:
+                    self._final_caps = caps
+
+    def _watch(self) -> None:
+        seconds = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at)
+        self._ticked_at = self._clock()
+        self._blockless_seconds += seconds
+        if self.lifecycle.head != self._seen_head:
+            self._seen_head = self.lifecycle.head
+            self._blockless_seconds = 0.0
+        answering = [each for each in self._assignments if each.is_answering]
+        is_online = bool(answering) or self._blockless_seconds < BLOCK_SECONDS_MAX
+        for assignment in self._assignments:
+            assignment.watch(seconds, is_online=is_online)
+            if assignment.is_downloading and assignment.disk_problem:
+                self._warn_once(self._around.notices.machine, assignment.disk_problem)
+            if (
+                assignment.attempts
+                and assignment not in answering
+                and assignment.blocked_seconds > WARN_SECONDS
+            ):
+                self._warn_once(self._around.notices.miners, self._absence(assignment))
+        if not (is_online and self._units) or any(map(_is_occupied, answering)):
+            self._stalled_seconds = 0.0
+        else:
+            self._stalled_seconds += seconds
+        # Only after this time without a block does the job know that its own machine is offline.
+        patience = max(self.lifecycle.config.patience, 0 if answering else 2 * BLOCK_SECONDS_MAX)
+        if (
+            self._stalled_seconds > patience
+            or self._blockless_seconds > self.record.seconds + OFFLINE_SECONDS
+        ):
+            raise JobStalled(". ".join(self.absences()) or str(explain(self.view())))
+
+    def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
+        if message not in self._warned:
+            self._warned.add(message)
+            warn(message)
+
+    def absences(self) -> list[str]:
+        """Say which miners have open orders but do not answer, and what the user can do."""
+        return [
+            self._absence(each) for each in self._assignments if each.attempts and not each.channel.is_ready
+        ]
+
+    def _absence(self, assignment: PrepaidAssignment) -> str:
+        channel = assignment.channel
+        problem = f"has left the job: {channel.reason}" if channel.is_over else "does not answer"
+        return absence(channel.claimant.miner, len(assignment.attempts), problem, self._around.folder)
+
+    # ------------------------------------------------------------ snapshots
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no call is left."""
+        return not self._units
+
+    @property
+    def is_collecting(self) -> bool:
+        """Whether results arrive that miners have finished while the client was away."""
+        return any(each.is_prepaid and each.attempts and not each.has_caught_up for each in self._assignments)
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether the finished results are saved and the lost calls ordered, as far as the miners answer."""
+        return bool(self._assignments) and all(
+            not each.attempts
+            or (each.has_caught_up and each.is_prepaid)
+            or each.blocked_seconds > BLOCKED_SECONDS
+            for each in self._assignments
+        )
+
+    def _obstacle(self, unplaced: int) -> str:
+        """Return why the client cannot leave yet; empty if it can."""
+        if not self._assignments:
+            return "the job is not open yet"
+        if self._waiting and self._lacks_money:
+            price = min(each.budget.price for each in self._assignments)
+            missing = price * sum(unit.work.fuel_limit for unit in self._waiting)
+            return (
+                f"the budget cannot prepay {len(self._waiting):,} calls: "
+                f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
+            )
+        if absences := self.absences():
+            return absences[0]
+        if self._waiting or any(each.lacks_room for each in self._assignments):
+            return f"{unplaced:,} calls wait for room at the miners"
+        if not all(each.is_prepaid for each in self._assignments):
+            return self.lifecycle.problem or "calls, files and vouchers are on their way to the miners"
+        if any(
+            each.attempts and each.budget.cap > self._final_caps.get(each, 0) for each in self._assignments
+        ):
+            return "the job's payments are not final yet"
+        return ""
+
+    def view(self) -> JobView:
+        """Return a snapshot of the job. Call it on the job's loop."""
+        view = self.lifecycle.view()
+        counts = [sum(one.is_sent for one in each.attempts.values()) for each in self._assignments]
+        counts += map(len, self._unrestored.values())
+        unplaced = max(0, len(self._units) - sum(counts))
+        advances = [max(0, each.budget.allowed - each.budget.received) for each in self._assignments]
+        detached = DetachedView(
+            folder=self._around.folder,
+            deadline=self.record.parked.plan.deadline,
+            calls=sum(counts),
+            miners=sum(map(bool, counts)),
+            waiting=unplaced,
+            prepaid=str(sum(advances)),
+            largest=str(max(advances, default=0)),
+            earlier=str(self.record.earlier),
+            longest_seconds=max(map(queue_seconds, self._assignments), default=0.0),
+            obstacle="the client has left" if self.lifecycle.ended.is_set() else self._obstacle(unplaced),
+        )
+        done = sum(each.done for each in view.assignments)
+        return replace(
+            view,
+            is_native=True,
+            fuel=sum(each.fuel for each in view.assignments),
+            units=done + self._failed + len(self._units),
+            done=done,
+            failed=self._failed,
+            waiting=unplaced,
+            detached=detached,
+        )
+
+
+def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
+    """Describe a miner that may have charged for calls whose results are out of reach."""
+    name = checksum_address(miner)
+    return (
+        f"miner {name} has {calls:,} prepaid calls, but {problem}. Try again when it is back. To pay other "
+        f"miners for these calls, end the script and run `noria job collect {folder} --forget {name}`"
+    )
+
+
+def _is_awaited(assignment: PrepaidAssignment) -> bool:
+    """Return whether a miner may be about to connect. Dealing without it would leave it idle."""
+    channel = assignment.channel
+    return not (channel.is_ready or channel.is_over) and assignment.blocked_seconds <= BLOCKED_SECONDS
+
+
+def _is_occupied(assignment: PrepaidAssignment) -> bool:
+    return assignment.sent_bytes > 0 or any(each.is_accepted for each in assignment.attempts.values())

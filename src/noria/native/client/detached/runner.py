@@ -1,0 +1,210 @@
+"""Answer a program's units from a folder's detached jobs, which outlive it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from concurrent.futures import CancelledError
+from contextlib import AbstractContextManager, suppress
+
+from noria.bindings.access import ChainAccessError
+from noria.market.requester.errors import JobClosed, JobError
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.journal import JournalError
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
+from noria.market.requester.status import JobView
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import split_input
+from noria.native.client.detached.book import OrderBookError
+from noria.native.client.detached.hiring import Hiring
+from noria.native.client.detached.job import DetachedJob
+from noria.native.client.detached.waiters import Waiters
+from noria.primitives.addresses import checksum_address
+
+
+class DetachedRunner:
+    """Adopts the folder's job or opens one, and another after a deadline. It belongs to one event loop.
+
+    A unit gets the collected result with its nonce, or waits for that nonce's open order, or is ordered.
+    `guard` closes a new job if this process dies before the job is detached.
+
+    Attributes
+    ----------
+    job
+        The latest job.
+    error
+        Why the waiting units have failed, until the next attempt.
+    is_idle
+        Whether no job runs or is being prepared.
+    collects
+        Whether to open a job for the results of an ended one, even if no unit waits.
+    """
+
+    def __init__(self, hiring: Hiring, guard: Callable[[JobConfig], AbstractContextManager[object]]) -> None:
+        self._hiring = hiring
+        self._around = hiring.around
+        self._guard = guard
+        self._waiters = Waiters(self._around.book)
+        self._woken = asyncio.Event()
+        self._is_ending = False
+        self._is_cancelled = False
+        self.job: DetachedJob | None = None
+        self.error: JobError | None = None
+        self.is_idle = False
+        self.collects = False
+        plan = hiring.config.plan
+        requester = checksum_address(self._around.chain.requester)
+        self._view = JobView("new", requester, str(plan.budget), str(plan.max_price), plan.miners, replicas=1)
+        self.viewed_at = time.monotonic()
+
+    def view(self) -> JobView:
+        """Return the snapshot from the latest `refresh`. Any thread may call this."""
+        return self._view
+
+    def refresh(self) -> None:
+        """Take a snapshot, and note its time in `viewed_at`."""
+        if self.job is not None:
+            self._view = self.job.view()
+        self.viewed_at = time.monotonic()
+
+    @property
+    def state(self) -> str:
+        """See `JobView`."""
+        return self._view.state
+
+    @property
+    def row(self) -> int | None:
+        """The latest job's row in the journal."""
+        return None if self.job is None else self.job.lifecycle.writer.row
+
+    @property
+    def is_closed_on_chain(self) -> bool:
+        """Whether the chain has confirmed the closing of the latest job."""
+        return self.job is not None and self.job.lifecycle.is_closed_on_chain
+
+    @property
+    def running(self) -> DetachedJob | None:
+        """The latest job, unless it has ended."""
+        return None if self.job is None or self.job.lifecycle.ended.is_set() else self.job
+
+    # ------------------------------------------------------------ units
+
+    def add(self, work: WorkUnit) -> None:
+        """Wait for a unit's result."""
+        nonce = nonce_of(work)
+        if nonce in self._waiters.units:
+            work.on_error(JobError("another call with this nonce has not ended yet"))
+            return
+        self._waiters.units[nonce] = work
+        try:
+            self._waiters.answer(nonce)
+        except OrderBookError as error:
+            self._waiters.fail(nonce, error)
+        if nonce not in self._waiters.units:
+            return
+        if self._is_ending:
+            self._waiters.fail(nonce, CancelledError())
+        elif self.running is not None:
+            self.running.want(nonce)
+        else:
+            self.is_idle = False
+            self._woken.set()
+
+    def stop(self, work: WorkUnit) -> None:
+        """Stop waiting for a unit. A miner that has its call goes on."""
+        nonce = nonce_of(work)
+        if self._waiters.units.get(nonce) is work:
+            self._waiters.fail(nonce, CancelledError())
+            if self.running is not None:
+                self.running.abandon(nonce)
+
+    def withdraw(self, nonce: bytes) -> None:
+        """Cancel a call at its miner, now or when a later process reaches that miner."""
+        with suppress(OrderBookError):  # It ends the job.
+            self._around.book.withdraw(nonce)
+        if self.running is not None:
+            self.running.withdraw(nonce)
+
+    # ------------------------------------------------------------ jobs
+
+    async def run(self) -> None:
+        """Run jobs until `close`. After a failure, the next unit tries again."""
+        while True:
+            try:
+                await self._run_jobs()
+            except Exception as error:
+                self.error = error if isinstance(error, JobError) else JobError(str(error) or repr(error))
+                self._waiters.fail_all(self.error)
+            while not (self._is_ending or self._waiters.units):
+                self.is_idle = True
+                self._woken.clear()
+                await self._woken.wait()
+            if self._is_ending:
+                return
+
+    async def top_up(self, amount: int) -> None:
+        """Add `amount` wei to the budget, once the job is open."""
+        while not (self.is_idle or (self.running is not None and self.running.lifecycle.roster.current)):
+            await asyncio.sleep(TICK_SECONDS)
+        if self.running is None:
+            raise JobError("the job is not open yet: submit the first call, then try again")
+        await self.running.lifecycle.top_up(amount)
+        self.refresh()
+
+    async def close(self, *, hurry: bool = False) -> None:
+        """Stop waiting, and let `run` leave the job, or close it if no order is open."""
+        self._is_ending = True
+        self._waiters.fail_all(CancelledError())
+        self._woken.set()
+        if self.running is not None:
+            self.running.lifecycle.end()
+
+    async def _run_jobs(self) -> None:
+        if self._is_cancelled:
+            raise JobClosed("the job was cancelled: start a new executor to run its calls")
+        self.error = None
+        while (job := await self._next_job()) is not None:
+            self.job = job
+            if self._is_ending:
+                job.lifecycle.end()
+            with self._guard(job.lifecycle.config):
+                await job.run()
+            self.refresh()
+            if job.lifecycle.is_closed_on_chain:
+                with suppress(ChainAccessError, JournalError):  # The next `find` does the same.
+                    self._hiring.retire(
+                        job.record, await self._around.chain.assignments(job.lifecycle.number)
+                    )
+            if self._is_ending:
+                return
+            assert job.error is not None
+            if not isinstance(job.error, JobClosed):
+                raise job.error
+            if not (job.is_superseded or await self._has_expired(job)):
+                self._is_cancelled = True
+                raise job.error
+
+    async def _next_job(self) -> DetachedJob | None:
+        terms = await self._hiring.find()
+        first = next(iter(self._waiters.units.values()), None)
+        if terms is None and (first is not None or self.collects):
+            terms = await self._hiring.plan(first, self._budget())
+        return None if terms is None else DetachedJob(self._around, *terms, self._waiters)
+
+    def _budget(self) -> int:
+        """Return the budget of a new job. All jobs of one program share one budget."""
+        if self.job is None:
+            return self._hiring.config.plan.budget
+        record = self._around.book.job() or self.job.record
+        return max(0, self.job.lifecycle.budget.total - (record.earlier - self.job.record.earlier))
+
+    async def _has_expired(self, job: DetachedJob) -> bool:
+        if job.lifecycle.writer.is_asked_to_close:
+            return False
+        return (await self._around.chain.head()).timestamp >= job.record.parked.plan.deadline
+
+
+def nonce_of(work: WorkUnit) -> bytes:
+    """Return the nonce in a native unit's header."""
+    return split_input(work.parts[0].data)[0].nonce

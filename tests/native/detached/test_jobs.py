@@ -1,0 +1,320 @@
+"""The money rules of a detached job. Each finished call is charged once, whatever happens."""
+
+import itertools
+import shutil
+from concurrent.futures import CancelledError
+from contextlib import closing
+
+import pytest
+
+from noria.market.miner import assignment as miners_assignment
+from noria.market.miner import assignment_table
+from noria.market.requester.assignment import session
+from noria.market.requester.errors import JobClosed, JobStalled
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle import job as lifecycle
+from noria.native.client import assignment
+from noria.native.client.detached import hiring, job
+from noria.native.client.detached.book import OrderBook, OrderBookError
+from noria.work.files.manifest import Entry, Folder
+from noria.work.files.source import FolderSource
+from noria.work.units.ids import blob_id
+from tests.market.lifecycle.world import Native, a_world
+from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
+from tests.market.requester.fakes import content_of
+from tests.native.detached.world import COST, LIMIT, DyingDatabase, Group, until
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+async def group(tmp_path, pool, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(job, "TICK_SECONDS", 0.02)
+    monkeypatch.setattr(job, "CHAIN_SECONDS", 0.03)
+    monkeypatch.setattr(lifecycle, "FLUSH_SECONDS", 0.5)
+    monkeypatch.setattr(session, "RETRY_SECONDS", (0.05, 0.2))
+    monkeypatch.setattr(assignment_table, "STOP_APPROVAL_SECONDS", 0.05)
+    monkeypatch.setattr(assignment_table, "PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(assignment, "RETRY_SECONDS", 0.05)
+    monkeypatch.setattr(hiring, "RETRY_SECONDS", 0.05)
+    async with a_world(tmp_path, pool, None, Native()) as world:
+        yield Group(world)
+
+
+async def test_calls_are_dealt_by_cores_within_an_exact_budget_and_run_alone(group):
+    await group.start(1, 2)
+    held = await group.detach(range(9), budget=9 * LIMIT)
+    assert (held.calls, held.miners, int(held.prepaid), int(held.largest)) == (9, 2, 9 * LIMIT, 6 * LIMIT)
+    assert [each.record.voucher_total for each in group.sides()] == [3 * LIMIT, 6 * LIMIT]
+    journal = group.world.journal
+    assert (journal.jobs()[0].state, journal.leftovers(group.world.chain.genesis_root)) == ("detached", [])
+    group.finish()
+    await group.released(9)
+    results = await group.collect(range(9), payload=b"the same code, with a comment", budget=10 * LIMIT)
+    assert [each.cost for each in results.values()] == [COST] * 9
+    assert (await group.state(), group.budgets, len(journal.jobs())) == ("CLOSING", [9 * LIMIT], 1)
+    assert (await group.charged(), group.warnings) == (9, [])
+
+
+async def test_a_restarted_miner_gets_its_lost_calls_and_files_without_the_script(group, tmp_path):
+    (tmp_path / "data").write_bytes(b"data")
+    chunk = blob_id(b"data")
+    folder = FolderSource(Folder([Entry("data", 4, (chunk,))]), {chunk: (tmp_path / "data", 0)})
+    await group.start(1)
+    group.machines[0].file = b"picture"
+    await group.detach(range(5), folder=folder)
+    group.machines[0].finish(2)
+    await group.released(2)
+    await group.stop(0)
+    await group.miners[0].start()
+    group.finish()
+    async with group.client() as client:
+        await client.until(lambda: client.book.result_count() == 5)
+        assert group.sides()[0].record.voucher_total == 5 * LIMIT
+    assert await group.charged() == 5
+    async with group.client(range(5)) as client:
+        await client.has_all()
+        for result in client.results.values():
+            assert content_of(result.files) == b"picture"
+            result.release()
+        assert (client.book.result_count(), list(client.book.spools.iterdir())) == (0, [])
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+async def test_the_calls_of_an_absent_miner_move_only_if_the_user_says_so(group, monkeypatch, is_forgotten):
+    await group.start(1, 1)
+    await group.detach(range(4))
+    group.finish()
+    await group.released(4)
+    await group.stop(0)
+    monkeypatch.setattr(job, "BLOCKED_SECONDS", 0.0)
+    async with group.client(range(4), patience=0.3) as client:
+        await client.ended()
+    assert [type(each) for each in client.errors.values()] == [JobStalled] * 2
+    assert "2 prepaid calls" in str(client.errors[0])
+    assert "noria job collect sweep --forget 0x" in str(client.errors[0])
+    assert (await group.state(), len(group.machines[1].runs)) == ("ASSIGNED", 2)
+    if is_forgotten:
+        with closing(OrderBook(group.folder)) as book:
+            book.forget(group.miners[0].address)
+    await group.miners[0].start()
+    await group.collect(range(4))
+    assert await group.charged() == (6 if is_forgotten else 4)
+    assert any("has charged 2 NOR more" in each for each in group.warnings) == is_forgotten
+
+
+async def test_a_client_that_dies_at_any_write_pays_once_and_bans_nobody(group):
+    await group.start(1)
+    group.machines[0].file = b"picture"
+    group.finish()
+    for moment in itertools.count():
+        async with group.client([moment], budget=2 * LIMIT) as client:
+            DyingDatabase(client.book, moment, lambda: setattr(client.cable, "is_plugged", False))
+            await client.ended()
+        results = await group.collect([moment], budget=2 * LIMIT)
+        assert content_of(results[moment].files) == b"picture"
+        if client.cable.is_plugged:
+            break
+    assert moment >= 10
+    assert await group.charged() == len(group.machines[0].finished) == moment + 1
+
+
+@pytest.mark.parametrize(("moment", "orders", "voucher"), [(2, 0, 0), (4, 1, 0), (6, 1, LIMIT)])
+async def test_a_full_disk_sends_no_order_voucher_or_acknowledgement(group, moment, orders, voucher):
+    await group.start(1)
+    async with group.client([0]) as client:
+        DyingDatabase(client.book, moment, lambda: None)
+        if voucher:
+            await client.can_leave()
+            group.finish()
+        await client.ended()
+    assert isinstance(client.errors[0], OrderBookError)
+    (side,) = group.sides()
+    assert (len(side.known()), side.record.voucher_total, await group.state()) == (
+        orders,
+        voucher,
+        "ASSIGNED",
+    )
+
+
+async def test_later_calls_use_the_rest_of_the_voucher(group):
+    await group.start(1)
+    async with group.client(range(3)) as client:
+        await client.can_leave()
+        group.machines[0].finish(3)
+        await client.has_all()
+        client.submit(range(3, 6))
+        await client.can_leave()
+    assert group.sides()[0].record.voucher_total == 3 * COST + 3 * LIMIT
+
+
+async def test_you_cannot_leave_until_budget_window_and_finality_allow_it(group, monkeypatch):
+    monkeypatch.setattr(miners_assignment, "NATIVE_WINDOW", 3)
+    await group.start(1)
+    group.final_block = 0
+    async with group.client(range(4), budget=2 * LIMIT) as client:
+        await client.is_kept_by('cannot prepay 2 calls: executor.top_up("200 NOR")')
+        await client.runner.top_up(2 * LIMIT)
+        await client.is_kept_by("1 calls wait for room")
+        group.machines[0].finish(1)
+        await client.is_kept_by("not final")
+        group.final_block = None
+        await client.can_leave()
+        assert (client.held.calls, client.held.waiting) == (3, 0)
+
+
+async def test_a_full_miner_is_prepaid_only_for_the_calls_that_it_takes(group, monkeypatch):
+    await group.start(1, 1)
+    async with group.client(range(2)) as client:
+        await client.can_leave()
+        monkeypatch.setattr(job, "BLOCKED_SECONDS", 0.1)
+        group.sides()[0].window = 1
+        client.submit(range(2, 6))
+        await client.can_leave()
+    assert [each.record.voucher_total for each in group.sides()] == [LIMIT, 5 * LIMIT]
+
+
+async def test_stopping_only_leaves_and_withdrawing_cancels(group):
+    await group.start(1)
+    async with group.client(range(3)) as client:
+        await client.can_leave()
+        client.runner.stop(client.units[0])
+        assert isinstance(client.errors[0], CancelledError)
+        client.cable.is_plugged = False
+        client.runner.withdraw(b"1")
+    assert list(group.sides()[0].units) == [1, 2, 3]
+    assert (await group.detach([0, 2])).calls == 2
+    await group.collect([0, 2])
+    assert (await group.state(), await group.charged()) == ("CLOSING", 2)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_process_that_was_cut_off_collects_even_after_the_deadline(group, is_late):
+    await group.start(1)
+    async with group.client(range(4)) as client:
+        await client.can_leave()
+        client.cable.is_plugged = False
+        group.machines[0].finish(2)
+        await group.released(2)
+        await client.is_kept_by("does not answer")
+        if is_late:
+            group.pass_deadline()
+            await until(lambda: group.sides()[0].closing)
+        client.cable.is_plugged = True
+        await client.until(lambda: len(client.results) == 2)
+        group.finish()
+        await client.has_all()
+    assert len(group.budgets) == 1 + is_late
+    assert await group.charged() == 4
+
+
+async def test_after_the_deadline_a_new_job_fetches_the_paid_results_for_free(group):
+    await group.start(1)
+    await group.detach(range(3))
+    group.finish()
+    await group.released(3)
+    await group.stop(0)
+    group.pass_deadline()
+    async with group.client(range(3), patience=0.1) as client:
+        await client.ended()
+    assert "3 prepaid calls, but is unreachable" in str(client.errors[0])
+    await group.miners[0].start()
+    async with group.client(collects=True) as client:
+        await client.until(lambda: client.book.result_count() == 3)
+    assert (int(client.held.prepaid), int(client.held.earlier)) == (0, 3 * COST)
+    assert (group.budgets[1:], await group.state(2), await group.charged()) == ([3 * LIMIT], "CLOSING", 3)
+
+
+async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing(group):
+    await group.start(1)
+    async with group.client(range(4)) as client:
+        await client.can_leave()
+        group.world.journal.ask_close(1)
+        await client.ended()
+        client.submit([4])
+        await client.ended()
+    assert [type(each) for each in client.errors.values()] == [JobClosed] * 5
+    await until(lambda: not group.sides()[0].units)
+    group.finish()
+    async with group.client(collects=True) as client:
+        await client.until(lambda: client.book.result_count() == 1)
+    assert "3 of its calls have no result" in group.warnings[0]
+    assert await group.charged() == len(group.machines[0].runs) == 1
+
+
+async def test_a_lost_journal_loses_nothing(group, tmp_path):
+    await group.start(1)
+    await group.detach(range(2))
+    with closing(JobJournal(tmp_path / "new.sqlite")) as group.world.journal:
+        await group.collect(range(2))
+        assert (len(group.budgets), await group.charged()) == (1, 2)
+
+
+async def test_an_old_copy_of_the_folder_neither_bans_nor_acknowledges(group, tmp_path):
+    await group.start(1)
+    await group.detach([0])
+    original = group.folder
+    copy = shutil.copytree(original, tmp_path / "copy")
+    await group.detach([0, 1])
+    group.finish()
+    await group.released(2)
+    group.folder = copy
+    async with group.client([0, 1]) as client:
+        await client.is_kept_by("old copy")
+    group.folder = original
+    await group.collect([0, 1])
+    assert await group.charged() == 2
+
+
+@pytest.mark.parametrize("is_renumbered", [False, True])
+async def test_a_reorganisation_that_empties_the_queue_excludes_no_miner(group, is_renumbered):
+    await group.start(1)
+    group.final_block = 0
+    world = group.world
+    async with group.client(range(2)) as client:
+        await client.is_kept_by("not final")
+        world.fork(world.before_opening)
+        await until(lambda: not group.sides()[0].units)
+        await (world.renumber() if is_renumbered else world.include_opening())
+        group.finish()
+        await client.has_all()
+    assert await group.charged() == 2
+
+
+@pytest.mark.parametrize("lost", ["padding", "file"])
+async def test_a_lost_result_is_reported_counted_and_run_again(group, lost):
+    await group.start(1, 1)
+    setattr(group.machines[0], lost, b" " * 300_000)
+    await group.detach([0])
+    group.finish()
+    await group.released(1)
+    group.machines[0].runs[0].spool.unlink()
+    async with group.client([0]) as client:
+        await client.has_all()
+        assert sum(len(each.receipts) for each in client.book.channels()) == 2
+    (warning,) = group.warnings
+    assert "has lost a paid result" in warning
+    assert await group.charged() == 2
+
+
+async def test_many_large_outputs_arrive(group):
+    await group.start(2)
+    group.machines[0].padding = b" " * 300_000
+    await group.detach(range(10))
+    group.finish()
+    await group.released(10)
+    assert len(await group.collect(range(10))) == 10
+
+
+async def test_a_damaged_book_is_named_and_leaves_the_job_open(group, tmp_path):
+    await group.start(1)
+    await group.detach([0])
+    original = group.folder
+    for place in ("job.record", "channels.id", "channels.allowed", "orders.unit", "inputs.data"):
+        group.folder = shutil.copytree(original, tmp_path / place)
+        table, column = place.split(".")
+        async with group.client([0]) as client:
+            client.book._database.query(f"update {table} set {column} = x'7b00ff'")
+            await client.ended()
+        assert isinstance(client.errors[0], OrderBookError), place
+    assert await group.state() == "ASSIGNED"
