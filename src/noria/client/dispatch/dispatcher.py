@@ -11,11 +11,12 @@ from typing import Any, Generic, TypeAlias, TypeVar
 from noria.client.dispatch.backend import Backend, CallPlan, Items, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label, function_name
 from noria.client.dispatch.submissions import Submissions
+from noria.client.dispatch.views import ViewCalls
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, each_result
-from noria.client.maps.mapping import Group, check_arguments
+from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.work.functions import Arguments
 
@@ -35,23 +36,52 @@ def dispatcher_for(backend: Backend[F]) -> Dispatcher[F]:
 class Dispatcher(Generic[F]):
     """Gives calls their files, waits for their futures, groups and counts them, and hands them to a backend.
 
-    It has no state of its own, so several dispatchers can share a job.
+    Several dispatchers can share a job. That of a view lists its calls in that view and in its parents.
     """
 
     def __init__(self, backend: Backend[F]) -> None:
         self._backend = backend
         self.calls = backend.calls
+        self._views: tuple[ViewCalls, ...] = ()
+
+    def for_view(self, backend: Backend[F]) -> Dispatcher[F]:
+        """Return the dispatcher of a new view, whose `backend` shares this one's job."""
+        self.check_open()
+        other = dispatcher_for(backend)
+        other._views = (*self._views, ViewCalls(self.calls))
+        return other
+
+    @property
+    def view(self) -> ViewCalls | None:
+        """The calls that this dispatcher's view shuts down; None if it is the executor's own."""
+        return self._views[-1] if self._views else None
+
+    def check_open(self) -> None:
+        """Raise `RuntimeError` if the backend or a view accepts no more calls."""
+        self._backend.check_open()
+        for view in self._views:
+            view.check_open()
+
+    def track(self, future: F) -> F:
+        """Let the views' shutdown cover a call."""
+        for view in self._views:
+            view.add(future)
+        return future
+
+    def _track_map(self, run: MapRun[Any, Any]) -> None:
+        for view in self._views:
+            view.add_map(run)
 
     def submit(self, fn: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> F:
         """Schedule one call. See `noria.Executor.submit`."""
-        self._backend.check_open()
+        self.check_open()
         arguments, files = self.calls.files.submitted(fn, args, kwargs, is_kept=self._backend.keeps_files)
         return self.submit_with_files(fn, arguments, files)
 
     def submit_with_files(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
         """Schedule a call whose files the caller has chosen."""
         return self.calls.name(
-            self._schedule(fn, arguments, files), call_label(function_name(fn), *arguments)
+            self.track(self._schedule(fn, arguments, files)), call_label(function_name(fn), *arguments)
         )
 
     def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
@@ -75,7 +105,7 @@ class Dispatcher(Generic[F]):
         buffersize: int | None,
     ) -> Iterator[Any]:
         """Schedule a call for each item, and yield the results in order. See `noria.Executor.map`."""
-        self._backend.check_open()
+        self.check_open()
         given = 1 if chunksize is None else chunksize
         check_arguments(timeout=timeout, chunksize=given, buffersize=buffersize)
         is_lazy = buffersize is not None
@@ -94,7 +124,9 @@ class Dispatcher(Generic[F]):
         groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
         start, groups = self._route(fn, units, known, groups)
         self.calls.counter.expect(len(known))
-        results = self.calls.map(start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy)
+        results = self.calls.map(
+            start, groups, buffersize or plan.window, timeout, is_lazy=is_lazy, on_run=self._track_map
+        )
         return results if chunksize == 1 else each_result(results)
 
     def _plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import copy
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.attempts import UnitOptions
 from noria.client.job.corrections import Origin
@@ -42,6 +44,14 @@ class NetworkBackend:
         self.calls = job.calls
         self.inputs = JobInputs(job.thread, sandbox.choice, sandbox.objects)
         self._job = job
+        self.fuel_limit = job.thread.settings.fuel_limit
+
+    def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:
+        """Return the backend of a view, or raise `InvalidOption`."""
+        check_sandbox_options(fuel_limit, refused)
+        other = copy.copy(self)
+        other.fuel_limit = fuel_limit or self.fuel_limit
+        return other
 
     def check_open(self) -> None:
         """Raise `RuntimeError` after shutdown or in a forked process."""
@@ -58,7 +68,9 @@ class NetworkBackend:
 
         def start(function: PreparedFunction, arguments: Arguments) -> AnyNetworkFuture:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
-            options = UnitOptions(kind=function.kind, label=call_label(function.name, *arguments))
+            options = UnitOptions(
+                fuel_limit=self.fuel_limit, kind=function.kind, label=call_label(function.name, *arguments)
+            )
             encode = partial(function.call, *arguments, keys=files.streams)
             future, parts = self.inputs.unit(function, encode, files, is_single=True)
             return self._job.start(future, parts, options)
@@ -83,13 +95,14 @@ class NetworkBackend:
     ) -> AnyNetworkFuture:
         """Queue a prebuilt input. See `Executor.submit_archive`."""
         self.calls.refuse_resume("submit_archive")
-        options = UnitOptions(kind=(name, shared), label=label, is_bounded=True)
+        options = UnitOptions(fuel_limit=self.fuel_limit, kind=(name, shared), label=label, is_bounded=True)
         _, _, files = self.sandbox.files.call(options.kind)
         parts = self.inputs.of_archive(name, archive, shared)
         return self._job.start(NetworkFuture(name, conclude, files), parts, options)
 
     def _start_fixed(self, function: PreparedFunction, chunksize: int, unit: MapUnit) -> AnyNetworkFuture:
         options = UnitOptions(
+            fuel_limit=self.fuel_limit,
             kind=function.kind if chunksize == 1 else (function.kind, chunksize),
             label=chunk_label(function.name, unit.calls, unit.first),
             is_bounded=True,
@@ -102,6 +115,7 @@ class NetworkBackend:
     def _start_automatic(self, function: PreparedFunction, fuel: int, unit: MapUnit) -> AnyNetworkFuture:
         kept = tuple(unit.calls) if len(unit.calls) > 1 else ()
         options = UnitOptions(
+            fuel_limit=self.fuel_limit,
             kind=function.kind,
             label=chunk_label(function.name, unit.calls, unit.first),
             calls=len(unit.calls),

@@ -123,6 +123,7 @@ class Submissions:
         timeout: float | None,
         *,
         is_lazy: bool,
+        on_run: Callable[[MapRun[G, T]], None] = lambda _: None,
     ) -> Iterator[T]:
         """Start a `MapRun` over numbered groups of calls, and return its results."""
 
@@ -134,6 +135,7 @@ class Submissions:
 
         run = MapRun(start, groups, limit, drop, is_lazy=is_lazy)
         self._runs.add(run)
+        on_run(run)
         return run.results(timeout)
 
     @property

@@ -43,6 +43,8 @@ class UnitOptions:
         The position of a map's calls; None for a call of its own.
     offset
         For a program that draws random numbers: says by how much to lower a fuel limit.
+    fuel_limit
+        The user's limit for this unit, in place of the job's limits.
     """
 
     kind: Hashable
@@ -53,6 +55,7 @@ class UnitOptions:
     may_grow: bool = True
     origin: Origin | None = None
     offset: Callable[[int], int] | None = None
+    fuel_limit: int | None = None
 
 
 class Attempts:
@@ -76,8 +79,9 @@ class Attempts:
         self._closing = closing
         self._options = options
         self._offset = 0 if options.offset is None else options.offset(job.first_limit)
-        self._limit = job.first_limit - self._offset
-        self._long_limit = job.long_limit - self._offset if job.long_limit and options.may_grow else None
+        self._limit = (options.fuel_limit or job.first_limit) - self._offset
+        may_grow = options.may_grow and options.fuel_limit is None
+        self._long_limit = job.long_limit - self._offset if job.long_limit and may_grow else None
         self._first_retry = ""
         self._origin: Origin | None = None
         """Names the calls in a correction; None in a job without audits."""

@@ -112,13 +112,12 @@ class VerifiedJob:
             raise in_users_terms(error) from None
         return seal_input(key, parts_with_file_setup(parts) if files.is_python else parts, folder)
 
-    def priced(self, local: Estimate) -> NetworkEstimate:
+    def priced(self, local: Estimate, fuel_limit: int | None = None) -> NetworkEstimate:
         """Add this job's price, verification and workers to the measurements of a sample."""
         from noria.client.estimates.network import NetworkEstimate
 
-        policy = self.thread.policy_for(
-            self.thread.settings.fuel_limit or round(local.fuel.most), local.input_bytes, local.has_folder
-        )
+        limit = fuel_limit or self.thread.settings.fuel_limit or round(local.fuel.most)
+        policy = self.thread.policy_for(limit, local.input_bytes, local.has_folder)
         return NetworkEstimate(
             local=local,
             price=self.thread.usual_price(),

@@ -119,8 +119,14 @@ class MapRun(Generic[A, T]):
     def _ended(self, _: object) -> None:
         with self._changed:
             self._in_flight -= 1
+            self._changed.notify_all()
         if not self._is_lazy:
             self.feed()
+
+    def wait(self) -> None:
+        """Wait until all calls have ended. Of a lazy map, only those that it has started count."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._in_flight and (self._is_lazy or self._is_exhausted))
 
     def results(self, timeout: float | None) -> Iterator[T]:
         """Yield the results in item order. Closing the iterator stops the remaining calls."""

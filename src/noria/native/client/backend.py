@@ -222,7 +222,9 @@ class NativeBackend:
         most = max(1, len(items) // window) if items else CHUNK_MAX
         return MapPlan(start, window, lambda: min(most, sizer.size()), partial(self._note, sizer))
 
-    def start_command(self, argv: Sequence[AnyPath], nonce: bytes | None, label: str) -> NativeFuture[bytes]:
+    def start_command(
+        self, argv: Sequence[AnyPath], nonce: bytes | None, label: str, record: AttemptRecord | None = None
+    ) -> NativeFuture[bytes]:
         """Queue a command. See `NativeExecutor.submit_command`."""
         words, _, files = self.native.files.call(None, argv, has_future=False)
         if not (command := tuple(map(os.fspath, words))):
@@ -230,12 +232,12 @@ class NativeBackend:
         if self.calls.run is not None:
             from noria.native.client.resume.commands import reused_command
 
-            if nonce is not None:
+            if nonce is not None or record is not None:
                 raise InvalidOption("nonce", "is chosen by resume: remove one of the two")
             if reused := reused_command(self.calls.run, self.native, command, files):
                 return reused
         resumed = self._resumed(files, None)
-        record = resumed.attempts if resumed else AttemptRecord(seed=nonce)
+        record = resumed.attempts if resumed else record or AttemptRecord(seed=nonce)
         call = self._header(record, command=command)
         output = self.native.files.output
         future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, output)

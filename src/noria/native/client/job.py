@@ -110,7 +110,7 @@ class NativeJob:
         self._waiting: dict[NativeUnit, None] = {}
         """The units that no miner has got yet, the oldest first."""
         self._urgent: dict[NativeUnit, None] = {}
-        """The units that go before them: those that have lost a miner, and those that a miner has kept."""
+        """The units that go before them: those that continue a call, have lost a miner, or are kept."""
         self._counts = UnitCounts()
         self._lacks_money = False
         self._kept = {unit for machine in machines.values() for unit in machine.kept}
@@ -179,7 +179,7 @@ class NativeJob:
         """Schedule a unit whose first part is its header."""
         unit = self._units[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
         self._counts.units += 1
-        (self._urgent if work.unit_id in self._kept else self._waiting)[unit] = None
+        (self._urgent if work.is_next or work.unit_id in self._kept else self._waiting)[unit] = None
         if self.lifecycle.ended.is_set():
             self._fail(unit, JobClosed(self.lifecycle.end_reason))
         self._changed.set()

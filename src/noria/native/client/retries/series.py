@@ -63,7 +63,7 @@ class AttemptSeries:
             on_error=future.fail,
             on_start=future.begin,
             kind=self.kind,
-            is_next=self.is_next,
+            is_next=self.is_next or future.attempts > 0,
             label=self.label,
             folder=self._files(),
         )
