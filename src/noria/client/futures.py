@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import InvalidStateError
+from functools import partial
 from typing import Final, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
 from noria.client.files.unit_files import UnitFiles, in_users_terms
+from noria.client.logs.call_log import CallLog
 from noria.client.notebook.futures import ShownFuture
 from noria.client.returned_objects import second_input
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH
@@ -26,9 +28,9 @@ LOCAL_JOB: Final = 0
 class CallFuture(UnitFuture[T], ShownFuture[T]):
     """A `concurrent.futures.Future` with a receipt, returned by `LocalExecutor.submit`.
 
-    The standard methods behave as usual, and `stop` also cancels a running call. The properties are available
-    once the call has returned or raised. Before that, or if the call never completed, they raise
-    `concurrent.futures.InvalidStateError`.
+    The standard methods behave as usual, and `stop` also cancels a running call. The properties other than
+    `log` are available once the call has returned or raised. Before that, or if the call never completed,
+    they raise `concurrent.futures.InvalidStateError`.
 
     Parameters
     ----------
@@ -52,6 +54,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         self._files = files or UnitFiles()
         super().__init__(program, input, fuel_limit, conclude)
         self._index = index
+        self._live_log: CallLog | None = None
         self._plain: bytes | None = None
         """The input without the set-up for files, if it has one."""
         self._prepare(input)
@@ -85,7 +88,12 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     @property
     def log(self) -> str:
-        """The function's printed output, truncated to 64 KiB, with control characters escaped."""
+        """The function's printed output, truncated to 64 KiB, with control characters escaped.
+
+        While the call runs, and if it never completes, this is the last 64 KiB that have arrived.
+        """
+        if self.record is None and (live := self._live_log) is not None:
+            return live.text
         return printable(marked(self._known().log).decode("utf-8", errors="replace"))
 
     @property
@@ -100,8 +108,16 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     result = awaited_result
 
+    def watch(self, log: CallLog) -> None:
+        """Pass what the unit prints to a live log. Call this before the pool gets the unit."""
+        self._live_log = log
+        self.on_log = partial(log.feed, b"", self.program)
+
     def repeats(self, outcome: Outcome) -> bool:
         """Give the call scratch space or pickles if it failed for lack of them. Only the pool calls this."""
+        if self._live_log is not None:
+            self._live_log.complete(self.program)
+            self._live_log.end_attempt(b"", outcome.log)
         plain = self._plain or self.input
         second = second_input(self.conclude, self._files.stdout(outcome), plain)
         if is_repeated := second is not None or self._files.repeats(outcome):
@@ -120,10 +136,15 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         decode = self.conclude
         assert decode is not None
         self.conclude = lambda last: self._files.conclude(decode, last, self._known().unit_id)
+        if self._live_log is not None:
+            self._live_log.close()
         super().settle(outcome)
+        self._live_log = None
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error. Only the pool calls this."""
+        if self._live_log is not None:
+            self._live_log.close()
         super().fail(in_users_terms(error))
 
     def _known(self) -> UnitRecord:

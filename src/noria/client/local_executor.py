@@ -61,6 +61,8 @@ class LocalExecutor(Executor):
         Maximum fuel per call.
     progress
         Whether to show a progress bar; by default only in terminals and notebooks.
+    logs
+        Print what the calls print on standard error, while they run.
     runtime
         ``"python"``, ``"python-science"`` or an installed runtime. By default each call gets what it needs.
     packages
@@ -102,6 +104,7 @@ class LocalExecutor(Executor):
         *,
         fuel_limit: int = FUEL_LIMIT,
         progress: bool | None = None,
+        logs: bool = False,
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         cache: Path | None = None,
@@ -137,12 +140,14 @@ class LocalExecutor(Executor):
             cache=cache or compiled_folder(),
             engine=engine,
             wall_seconds=wall_seconds,
+            logs=logs,
         )
         self._dispatcher: Dispatcher[CallFuture[Any]] = Dispatcher(self._backend)
         self._calls = self._backend.calls
         self._pool = self._backend.pool
         # Dask and other libraries read this attribute of the standard executors.
         self._max_workers = workers
+        self._prints_logs = logs
         if (console := console_for(progress)) is not None:
             bar = ProgressBar(_progress_reader(self._calls.counter, self._pool), console)
             self._calls.show(bar)

@@ -112,6 +112,9 @@ class Executor(futures.Executor):
         Installed pure Python packages to send whole, with their requirements, such as ``["dask"]``.
     progress
         Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
+    logs
+        Print what the calls print on standard error: while they run on a local network or a group's, and
+        otherwise with their results. Nothing verifies the lines. See `docs/reference/compute/logs.md`.
     wallet
         The paying account; defaults to the user's wallet.
     public
@@ -173,6 +176,7 @@ class Executor(futures.Executor):
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
+        logs: bool = False,
         wallet: Wallet | None = None,
         public: bool | None = None,
         title: str = "",
@@ -222,6 +226,7 @@ class Executor(futures.Executor):
             wallet=wallet,
             public=public,
             title=title,
+            logs=logs,
             confidential=confidential,
         )
         settings = settings_of(
@@ -232,6 +237,7 @@ class Executor(futures.Executor):
         settings = replace(settings, linger_seconds=linger_of(linger, settings))
         self.choice = settings.choice
         self._runtime = runtime
+        self._prints_logs = logs
         self._max_workers = CALLS_AT_ONCE
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files)

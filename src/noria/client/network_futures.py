@@ -16,6 +16,7 @@ from noria.work.units.logs import marked
 from noria.work.workers import Outcome
 
 if TYPE_CHECKING:
+    from noria.client.logs.call_log import CallLog
     from noria.client.receipt_files import JobReceipt
     from noria.market.requester.units import WorkUnit
     from noria.market.requester.verification.verified_result import VerifiedResult
@@ -26,9 +27,9 @@ T = TypeVar("T")
 class NetworkFuture(ShownFuture[T]):
     """A `concurrent.futures.Future` with receipts, returned by `Executor.submit`.
 
-    The standard methods behave as usual, and `stop` also cancels a running call. The properties are available
-    once the call has returned or raised. Before that, or if the call never completed, they raise
-    `concurrent.futures.InvalidStateError`.
+    The standard methods behave as usual, and `stop` also cancels a running call. The properties other than
+    `log` are available once the call has returned or raised. Before that, or if the call never completed,
+    they raise `concurrent.futures.InvalidStateError`.
     """
 
     def __init__(self, name: str, conclude: Callable[[Outcome], T], files: UnitFiles | None = None) -> None:
@@ -44,6 +45,8 @@ class NetworkFuture(ShownFuture[T]):
         # The executor sets these before it returns the future.
         self.canceller: Callable[[WorkUnit], None] | None = None
         self.unit: WorkUnit | None = None
+        self.live_log: CallLog | None = None
+        """None in a confidential job, and once the result holds the log."""
         self.submission: int | None = None
         """For a rerun: the number of the ``submit`` or ``map`` that it repeats."""
 
@@ -56,7 +59,12 @@ class NetworkFuture(ShownFuture[T]):
 
     @property
     def log(self) -> str:
-        """The function's printed output, truncated to 64 KiB, with control characters escaped."""
+        """The function's printed output, truncated to 64 KiB, with control characters escaped.
+
+        While the call runs, and if it never completes, this is the last 64 KiB that have arrived.
+        """
+        if (live := self.live_log) is not None:
+            return live.text
         self._known()
         return printable(marked(self._log).decode("utf-8", errors="replace"))
 
@@ -155,6 +163,8 @@ class NetworkFuture(ShownFuture[T]):
     def charge(self, settled: VerifiedResult) -> None:
         """Add the cost of an attempt that is repeated with more fuel, scratch space or pickles."""
         self._earlier_cost += settled.cost
+        if self.live_log is not None:
+            self.live_log.end_attempt(settled.unit_id, settled.log)
 
     def settle(self, settled: VerifiedResult, opened: Outcome | None = None) -> None:
         """Complete the future from a verified result; `opened` is its decrypted form if it is sealed."""
@@ -166,17 +176,24 @@ class NetworkFuture(ShownFuture[T]):
         outcome = opened or outcome_of(settled)
         self._log = outcome.log
         self._settled = settled
+        if self.live_log is not None:
+            self.live_log.end_attempt(settled.unit_id, settled.log)
+            self.live_log.close()
         try:
             result = self.unit_files.conclude(conclude, outcome, settled.unit_id)
         except Exception as error:
+            self.live_log = None
             # This package's frames would not help the user.
             self.set_exception(error.with_traceback(None))
         else:
+            self.live_log = None
             self.set_result(result)
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error."""
         self.unit = self.canceller = self._conclude = None
+        if self.live_log is not None:
+            self.live_log.close()
         if not self._is_announced:
             # Only this step notifies the waiters of a cancelled future.
             self.begin()

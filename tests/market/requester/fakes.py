@@ -37,6 +37,7 @@ from noria.market.messages import (
     Result,
     ResultCommitment,
     Stored,
+    Tail,
     Unit,
     Welcome,
     decode_request,
@@ -168,6 +169,8 @@ class FakeMiner:
         self.requests += 1
         request = decode_request(data)
         assert not isinstance(request, Ask)
+        if isinstance(request, Tail):
+            raise RequestRefused("malformed: like an older release, this miner has no live logs")
         assignment = self.assignments.get((request.job, request.k))
         if isinstance(request, Hello):
             digest = session_digest(DOMAIN, request.job, request.k, peer)

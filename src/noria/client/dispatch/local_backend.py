@@ -10,10 +10,12 @@ from typing import Any, Final, Self
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
+from noria.client.logs.publisher import LogPublisher
 from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime, ensure_installed
@@ -39,7 +41,9 @@ class LocalBackend:
         cache: Path,
         engine: str,
         wall_seconds: float,
+        logs: bool = False,
     ) -> None:
+        self._logs = LogPublisher(logs)
         self.sandbox = sandbox
         self._workers = workers
         self._fuel_limit = fuel_limit
@@ -64,7 +68,8 @@ class LocalBackend:
 
         def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[Any]:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
-            return self.start_call(function, function.call(*arguments), files)
+            label = call_label(function.name, *arguments)
+            return self.start_call(function, function.call(*arguments), files, label=label)
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
@@ -77,12 +82,19 @@ class LocalBackend:
 
         def start(unit: MapUnit) -> CallFuture[Any]:
             call = function.chunk(unit.calls, unit.first, chunksize)
-            return self.start_call(function, call, unit.files, is_bounded=True)
+            label = chunk_label(function.name, unit.calls, unit.first)
+            return self.start_call(function, call, unit.files, label=label, is_bounded=True)
 
         return MapPlan(start, WINDOW_PER_WORKER * self._workers)
 
     def start_call(
-        self, function: PreparedFunction, call: Call, files: UnitFiles, *, is_bounded: bool = False
+        self,
+        function: PreparedFunction,
+        call: Call,
+        files: UnitFiles,
+        *,
+        label: str = "",
+        is_bounded: bool = False,
     ) -> CallFuture[Any]:
         """Queue an encoded call. It waits for room, unless the caller limits its own queued units."""
         call, conclude = self.sandbox.objects.prepare(
@@ -90,7 +102,9 @@ class LocalBackend:
         )
         files.classes = call.classes
         program = self._program(function.name, call.runtime)
-        return self.start_unit(program, call.archive, conclude, files, is_bounded=is_bounded)
+        return self.start_unit(
+            program, call.archive, conclude, files, label=label or function.name, is_bounded=is_bounded
+        )
 
     def start_unit(
         self,
@@ -99,10 +113,12 @@ class LocalBackend:
         conclude: Callable[[Outcome], Any],
         files: UnitFiles | None = None,
         *,
+        label: str = "",
         is_bounded: bool = False,
     ) -> CallFuture[Any]:
         """Queue a unit of any program."""
         future = CallFuture(program, data, self._fuel_limit, conclude, self.calls.counter.next_index(), files)
+        future.watch(self._logs.open(label))
         self.pool.put(future, is_bounded=is_bounded)
         return future
 

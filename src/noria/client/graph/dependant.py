@@ -30,6 +30,8 @@ class DependantFuture(ShownFuture[T]):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         if self._unit is not None:
             return getattr(self._unit, name)
+        if name == "log":
+            return ""
         if not self.done():
             raise InvalidStateError("the call has not ended yet; wait for result() first")
         raise InvalidStateError("the call never completed, so it has no receipt, log or fuel")

@@ -101,7 +101,8 @@ class BatchRunner:
             # A unit that never ran has no fuel. An unwritable stream must not lose a result.
             with suppress(InvalidStateError, OSError, ValueError):
                 sizer.note(max(1, calls), unit.fuel, 0)
-                print(unit.log, end="", file=sys.stderr)
+                if not self.executor._prints_logs:
+                    print(unit.log, end="", file=sys.stderr)
 
         future = ChunkFuture(list(zip(keys, tasks, strict=True)), start_unit, note)
         self._pending.add(future)

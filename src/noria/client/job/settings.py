@@ -13,6 +13,7 @@ from typing import Final, TypedDict
 
 from noria.bindings.market.calls import MINERS_MAX
 from noria.client.job.programs import RUNTIME, GivenProgram
+from noria.client.logs.publisher import check_logs
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester.timeouts import PATIENCE_SECONDS
@@ -51,6 +52,7 @@ class JobOptions(TypedDict, total=False):
     title: str
     confidential: EnclaveRule | None
     seed: int | None
+    logs: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +79,7 @@ class JobThreadSettings:
     rule: EnclaveRule | None = None
     dispute: bool | None = None
     developer: Address | None = None
+    logs: bool = False
     may_grow: bool = False
     """Whether the user has left the number of miners open."""
     patience_seconds: float = PATIENCE_SECONDS
@@ -156,6 +159,7 @@ def settings_of(
         developer=_developer_of(developer),
         may_grow=miners is None,
         rule=rule,
+        logs=check_logs(options.get("logs", False), is_confidential=rule is not None),
         title=options.get("title") or program_name(),
         fuel_limit=fuel_limit,
         program=program,

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
@@ -47,6 +48,8 @@ from noria.client.job.warnings import (
     warn_of_job,
 )
 from noria.client.linger.option import seconds_on
+from noria.client.logs.publisher import LogPublisher
+from noria.client.logs.store import LogWriter
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.providers.network_access import watch_finality
 from noria.client.wallet import open_wallet
@@ -128,6 +131,7 @@ class JobThread:
         self.job_key = None if settings.rule is None else JobKey.generate()
         self.custody: KeyCustody | None = None
         self.estimates = FuelEstimates()
+        self._logs = self._new_logs(LogWriter(self._journal_row))
         self.wallet = settings.wallet or open_wallet()
         self._threads = JobLoop()
         self._queue = UnitQueue(self._threads)
@@ -143,6 +147,12 @@ class JobThread:
             self._end_threads()
             raise
         _OPEN.add(self)
+
+    def _new_logs(self, writer: LogWriter) -> LogPublisher:
+        return LogPublisher(self.settings.logs, writer)
+
+    def _journal_row(self) -> tuple[Path, int] | None:
+        return None if self._journal is None or self.row is None else (self._journal.path, self.row)
 
     def _find_program(self) -> JobProgram:
         return job_program(self.facts, self.settings.program, self.settings.runtime, self._obtain_runtime)
@@ -167,7 +177,7 @@ class JobThread:
         Parameters
         ----------
         unit
-            The unit to run. It is not modified: the job gets a copy whose callbacks forward to it.
+            The unit to run. The job gets a copy whose callbacks forward to it.
         owner
             The future that waits for the unit.
         is_bounded
@@ -178,6 +188,8 @@ class JobThread:
         RuntimeError
             After `close`.
         """
+        if self.job_key is None:
+            self._logs.attach(unit, owner)
         self._queue.put(unit, owner, self._add_new, is_bounded=is_bounded)
 
     def wait(self, timeout_seconds: float | None) -> bool:
@@ -435,6 +447,7 @@ class JobThread:
         with self._ending:
             if not self._threads.is_running:
                 return
+            self._logs.flush()
             patient = CLOSE_SECONDS + confirmation_wait_seconds(self._connected.access)
             try:
                 self._threads.ask(self._shut_down(hurry), HURRY_SECONDS if hurry else patient)

@@ -54,6 +54,25 @@ def make_part(data: bytes, *, is_shared: bool = False) -> Part:
     return Part(data, blob_id(data) if alone else None)
 
 
+class LiveLog(Protocol):
+    """Receives what a running unit prints. A `source` stands for one run on one machine. No method blocks."""
+
+    is_printed: bool
+    """Whether the user watches the lines as they arrive."""
+
+    def feed(self, unit: bytes, source: object, offset: int, data: bytes) -> None:
+        """Take a piece of the log of the unit with this id."""
+
+    def complete(self, source: object) -> None:
+        """Record that a source has sent the end of its log."""
+
+    def release(self, source: object) -> None:
+        """Record that a source sends nothing more."""
+
+    def explain_delay(self, reason: str) -> None:
+        """Tell the user why the lines will come only with the result."""
+
+
 @dataclass(slots=True, eq=False, repr=False)
 class WorkUnit:
     """A unit to run, with the callbacks that report its progress.
@@ -86,6 +105,8 @@ class WorkUnit:
 
     Attributes
     ----------
+    log
+        Receives the unit's log while it runs; None if no miner is asked for it.
     court_limit
         The highest fuel limit that a jury judges, to try before `long_limit`; 0 for none.
     reviser
@@ -116,6 +137,7 @@ class WorkUnit:
     folder: FolderSource | None = None
     offset: int = 0
     """The amount by which all limits are lowered to give the unit its own random numbers."""
+    log: LiveLog | None = None
     court_limit: int = 0
     reviser: Reviser = field(default_factory=Reviser)
     is_rerun: bool = False

@@ -117,6 +117,7 @@ class NativeExecutor(futures.Executor):
         patience: float | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
+        logs: bool = False,
         wallet: Wallet | None = None,
         title: str = "",
         seed: int | None = None,
@@ -143,6 +144,7 @@ class NativeExecutor(futures.Executor):
             wallet=wallet,
             public=False,
             title=title,
+            logs=logs,
         )
         console = console_for(progress)
         folder = native.files.output
@@ -155,6 +157,7 @@ class NativeExecutor(futures.Executor):
             # `NoAgreement` keeps files in there.
             weakref.finalize(job, PrivateFolder.remove, spools)
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE)
+        self._prints_logs = logs
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
     @classmethod
@@ -169,6 +172,7 @@ class NativeExecutor(futures.Executor):
         checkpoint: AnyPath | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
+        logs: bool = False,
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
@@ -200,8 +204,9 @@ class NativeExecutor(futures.Executor):
         workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs)
         native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
-        job = LocalJob(max_workers)
+        job = LocalJob(max_workers, logs=logs)
         self = cls.__new__(cls)
+        self._prints_logs = logs
         self._open(native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers)
         return self
 

@@ -13,12 +13,14 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from noria.client.logs.publisher import LogPublisher
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.errors import JobError
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import PROGRAM, Call, split_input
 from noria.native.client.private_folder import PrivateFolder
+from noria.native.client.reports import without_reports
 from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_result, spooled
@@ -61,7 +63,8 @@ class LocalJob:
         If this machine has no working jail.
     """
 
-    def __init__(self, max_workers: int | None) -> None:
+    def __init__(self, max_workers: int | None, *, logs: bool = False) -> None:
+        self._logs = LogPublisher(logs, clean=without_reports, attempts_repeat=False)
         cores = len(os.sched_getaffinity(0))
         self.workers = min(cores, max_workers or cores)
         self._folder = PrivateFolder()
@@ -97,6 +100,7 @@ class LocalJob:
         with self._changed:
             if self._is_closed and not self.is_own_thread():
                 raise RuntimeError("cannot schedule new futures after shutdown")
+            self._logs.attach(unit, owner)
             self._live[unit] = _Live(owner)
             self._waiting[unit] = split_input(unit.parts[0].data)[0]
             self._units += 1
@@ -160,10 +164,13 @@ class LocalJob:
             raise CancelledError
         call, payload = split_input(WorkUnit.join(unit.parts))
         start = time.monotonic()
-        live.run = self._machine.start(self, call, payload, unit.folder, spool)
+        assert unit.log is not None
+        on_log = partial(unit.log.feed, unit.unit_id, self)
+        live.run = self._machine.start(self, call, payload, unit.folder, spool, on_log)
         if live.owner.is_stopping:
             live.run.stop()
         ended = live.run.result()
+        unit.log.complete(self)
         fuel = call.fuel(ended.milliseconds)
         with self._changed:
             self._done += 1

@@ -19,6 +19,7 @@ _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
 _MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
 _LAST: Final = re.compile(rf"\n{LAST}([0-9]{{1,9}}) ([0-9]{{1,9}})\n".encode())
+_REPORT: Final = re.compile(rf"(?:\A|\n)(?:{SOUGHT}|{MISSED}|{LAST}).*\n".encode())
 _SHELL_LOOKUP: Final = re.compile(
     r"""(?:>>\s*|(?:test|\[)\s+(?:!\s+)?-[defrs]\s+)["']?([\w./-]+)(?![\w./$-])"""
 )
@@ -44,8 +45,8 @@ def misses(log: bytes) -> list[Miss]:
 
 
 def without_reports(log: bytes) -> bytes:
-    """Return a log without the lines that are meant only for the client."""
-    return _LAST.sub(b"", _SOUGHT.sub(b"", _MISSED.sub(b"", log)))
+    """Return a log, or a part from the start of a line, without the lines that only the client reads."""
+    return _REPORT.sub(b"", log) if b"noria: " in log else log
 
 
 def losses(log: bytes) -> list[str]:

@@ -12,8 +12,10 @@ from typing import Final
 from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Order, Ordered, Piece, Read, Unit
 from noria.market.requester.assignment.connection import Connection, MinerRefused, put_blob
 from noria.market.requester.assignment.folder_sender import CHUNK_SECONDS, ChunkTransfer
+from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.result_poller import ResultPoller
 from noria.market.requester.errors import plain_text
+from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.native.client.assignment import NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
@@ -27,7 +29,7 @@ SESSION_REFUSALS: Final = ("no-session", "unknown-job", "busy", "not-mining", "c
 
 
 class NativeSession:
-    """Runs three loops, so that no transfer delays a poll. `fail` ends a unit whose files are unreadable."""
+    """Runs four loops, so that no transfer delays a poll. `fail` ends a unit whose files are unreadable."""
 
     def __init__(
         self,
@@ -40,15 +42,25 @@ class NativeSession:
         self._fail = fail
         self._claimant = assignment.claimant
         self._up, self._down = (ChunkTransfer(connection, self._claimant) for _ in range(2))
+        self._logs = LogPoller(self._claimant, connection, self._ordered_units)
 
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
         assignment = self._assignment
-        poller = ResultPoller(assignment, self._connection, assignment.on_output_lost)
+        poller = ResultPoller(assignment, self._connection, self._logs, assignment.on_output_lost)
         try:
-            await race(poller.run(), self._order_all(), self._download_all(), assignment.channel.ended.wait())
+            await race(
+                poller.run(),
+                self._logs.run(),
+                self._order_all(),
+                self._download_all(),
+                assignment.channel.ended.wait(),
+            )
         finally:
             await poller.stop()
+
+    def _ordered_units(self) -> dict[int, WorkUnit]:
+        return {each.number: each.unit.work for each in self._assignment.pending}
 
     async def _order_all(self) -> None:
         assignment = self._assignment

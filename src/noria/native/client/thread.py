@@ -14,6 +14,8 @@ from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
 from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
+from noria.client.logs.publisher import LogPublisher
+from noria.client.logs.store import LogWriter
 from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS
 from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
@@ -23,6 +25,7 @@ from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.status import JobView
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
+from noria.native.client.reports import without_reports
 from noria.native.client.search import MinerOffer, NativeSearch, no_machine
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
@@ -75,6 +78,9 @@ class NativeJobThread(JobThread):
         self._spool_folder = spool_folder
         self._queue_seconds = queue_seconds or QUEUE_SECONDS
         super().__init__(settings, is_paused)
+
+    def _new_logs(self, writer: LogWriter) -> LogPublisher:
+        return LogPublisher(self.settings.logs, writer, without_reports, attempts_repeat=False)
 
     def _find_program(self) -> JobProgram:
         return JobProgram(PROGRAM, False, None)

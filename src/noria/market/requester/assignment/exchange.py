@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.order_sender import OrderSender
 from noria.market.requester.assignment.result_poller import ResultPoller
 from noria.market.requester.assignment.session import MinerSession
@@ -14,8 +15,9 @@ async def exchange_messages(assignment: AssignmentState, session: MinerSession) 
     """Run the session until the assignment ends. Downloads and an unconfirmed key outlast a reconnection."""
     connection = session.connection
     assignment.check_relay = lambda: connection.is_relayed
-    poller = ResultPoller(assignment, connection)
-    loops = [OrderSender(assignment.orders, connection).run, poller.run]
+    logs = LogPoller(assignment.claimant, connection, assignment.ordered_units)
+    poller = ResultPoller(assignment, connection, logs)
+    loops = [OrderSender(assignment.orders, connection).run, poller.run, logs.run]
     if (custody := assignment.terms.custody) is not None:
         loops.append(KeySender(assignment, connection, custody).run)
 

@@ -15,6 +15,7 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
     fetch_output,
 )
+from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.errors import JobError
 from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
@@ -43,11 +44,16 @@ class ResultPoller:
     """
 
     def __init__(
-        self, assignment: _Assignment, connection: Connection, on_lost: Callable[[Result], None] | None = None
+        self,
+        assignment: _Assignment,
+        connection: Connection,
+        logs: LogPoller,
+        on_lost: Callable[[Result], None] | None = None,
     ) -> None:
         self._on_lost = on_lost
         self._assignment = assignment
         self._connection = connection
+        self._logs = logs
         self._woken = assignment.channel.has_news
         self._downloads = BackgroundTasks(
             "assignment", expected=(NotReachable, MinerRefused, InvalidClaim, JobError)
@@ -87,6 +93,7 @@ class ResultPoller:
     async def _poll(self, request: Collect) -> None:
         timeout = request.wait_milliseconds / 1000 + ANSWER_SECONDS
         answer = await self._connection.ask(request, Collected, timeout_seconds=timeout)
+        await self._logs.finish(answer.results)
         for result in self._assignment.on_collected(request, answer):
             self._downloads.spawn(self._download(result))
 

@@ -34,7 +34,7 @@ from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
 from noria.market.requester.status import AssignmentView
-from noria.market.requester.units import AssignmentEvents, Claim, Replica
+from noria.market.requester.units import AssignmentEvents, Claim, Replica, WorkUnit
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
@@ -184,6 +184,14 @@ class AssignmentState:
     def objection(self, folder: Folder) -> str:
         """Return why the miner gets no unit with this folder; empty if it may."""
         return self.folders.objection(folder)
+
+    def ordered_units(self) -> dict[int, WorkUnit]:
+        """Return the units whose results this miner still owes, by number."""
+        return {
+            each.number: each.state.unit
+            for each in self._replicas.uncancelled()
+            if each.state.unit is not None and not each.is_dropped
+        }
 
     def due(self) -> int:
         """Return the total wei that the miner earns if its in-flight units burn their reserved fuel."""

@@ -1,0 +1,168 @@
+"""Join the logs of a call's replicas, attempts and results into one, in which no line comes twice."""
+
+from __future__ import annotations
+
+from contextvars import copy_context
+from os.path import commonprefix
+from typing import TYPE_CHECKING, Final
+
+from noria.client.logs.lines import MISSING, Lines, after_gap, decode_start
+from noria.work.results.decode import printable
+from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer, marked
+
+if TYPE_CHECKING:
+    from noria.client.logs.publisher import LogPublisher
+
+HEAD_BYTES: Final = LOG_BYTES_MAX // 2
+"""Every result holds this much of the start of its log. Two runs that agree on it count as equal."""
+KEPT_BYTES: Final = 3 * LOG_BYTES_MAX
+AGAIN: Final = b"[noria: another run of the call follows]\n"
+BEHIND: Final = b"[noria: another run of the call is catching up; the lines that it repeats are left out]\n"
+
+
+class CallLog:
+    """The `LiveLog` of one future. Any thread may use it, and only `close` can block.
+
+    A *source* is one run on one machine. The first that sends bytes is shown, until it is released.
+
+    Attributes
+    ----------
+    unit
+        The id of the latest attempt.
+    context
+        In a notebook, it says below which cell the lines belong.
+    """
+
+    def __init__(self, publisher: LogPublisher, label: str) -> None:
+        self.label = label
+        self.unit = b""
+        self.is_printed = publisher.prints
+        self.context = copy_context() if publisher.prints else None
+        self._publisher = publisher
+        self._source: object = None
+        self._is_complete = False
+        self._is_closed = False
+        self._head = b""
+        self._position = 0
+        """How much of the run's log has arrived."""
+        self._joined = LogBuffer(KEPT_BYTES)
+        self._published = 0
+        self._lines: Lines | None = None
+
+    @property
+    def text(self) -> str:
+        """The last 64 KiB so far, with control characters escaped."""
+        offset, data = self._joined.read(0, LOG_BYTES_MAX)
+        # The last line may be the start of one that is not for the user.
+        cleaned = self._publisher.clean((after_gap(data) if offset else data) + b"\n")
+        return printable(decode_start(cleaned.removesuffix(b"\n"))[0])
+
+    # ------------------------------------------------------------ sources
+
+    def feed(self, unit: bytes, source: object, offset: int, data: bytes) -> None:
+        """Take a piece of a run's log, unless another run is shown."""
+        with self._publisher.lock:
+            if self._is_closed or not data:
+                return
+            self._enter(unit)
+            is_new = self._source is None
+            if is_new or source is self._source:
+                self._source = source
+                self._take(offset, data)
+            if is_new and offset + len(data) < self._position and not self._is_within_line:
+                self._note(BEHIND)
+
+    def complete(self, source: object) -> None:
+        """Record that a source has sent the end of its log."""
+        with self._publisher.lock:
+            self._is_complete |= source is self._source
+
+    def release(self, source: object) -> None:
+        """Let another run continue the log, unless it is complete."""
+        with self._publisher.lock:
+            if source is self._source and not self._is_complete:
+                self._source = None
+
+    def explain_delay(self, reason: str) -> None:
+        """Tell the user why the lines will come only with the result."""
+        self._publisher.tell(f"some logs come only with their results, because {reason}")
+
+    def end_attempt(self, unit: bytes, log: bytes) -> None:
+        """Take from a result's log what no source has sent."""
+        with self._publisher.lock:
+            self._enter(unit)
+            if log and not self._is_complete:
+                if len(log) == LOG_BYTES_MAX and self._position > HEAD_BYTES:
+                    self._note(MISSING, b"...")
+                else:
+                    self._take(0, marked(log))
+            self._source = None
+            self._is_complete = False
+
+    def close(self) -> None:
+        """Publish the rest, and take nothing more."""
+        with self._publisher.lock:
+            self._is_closed = True
+            self._source = None
+            self._head = b""
+        if self._joined.end:
+            self._publisher.publish(self)
+
+    def _enter(self, unit: bytes) -> None:
+        if unit == self.unit:
+            return
+        self.unit = unit
+        self._source = None
+        self._is_complete = False
+        if self._position and not self._publisher.attempts_repeat:
+            self._start_again(0)
+
+    def _take(self, offset: int, data: bytes) -> None:
+        known = self._head[offset : offset + len(data)]
+        if not data.startswith(known):
+            data = self._head[:offset] + data
+            offset = 0
+            common = commonprefix([self._head, data])  # noqa: RUF071
+            self._start_again(common.rfind(b"\n") + 1)
+        if offset > self._position:
+            self._note(after_gap(data), b"...")
+        elif new := data[self._position - offset :]:
+            if len(self._head) == self._position:
+                self._head = (self._head + new)[:HEAD_BYTES]
+            self._append(new)
+        self._position = max(self._position, offset + len(data))
+
+    def _start_again(self, position: int) -> None:
+        self._note(AGAIN)
+        self._position = position
+        self._head = self._head[:position]
+
+    @property
+    def _is_within_line(self) -> bool:
+        return self._publisher.clean(self._joined.read(0, LOG_BYTES_MAX)[1])[-1:] not in (b"", b"\n")
+
+    def _note(self, note: bytes, mark: bytes = b"") -> None:
+        """Add text at the start of a line. An unfinished line gets the mark."""
+        self._append(mark + b"\n" + note if self._is_within_line else note)
+
+    def _append(self, data: bytes) -> None:
+        self._joined.write(self._joined.end, data)
+        self._publisher.schedule(self)
+
+    # ------------------------------------------------------------ the publisher
+
+    def take_lines(self) -> list[str]:
+        """Return the lines since the last call. One thread at a time may call this."""
+        is_last = self._is_closed
+        self._lines = self._lines or Lines(self._publisher.clean)
+        offset, data = self._joined.read(self._published)
+        if offset > self._published:
+            lines = self._lines.end(b"...") + self._lines.split(after_gap(data))
+        else:
+            lines = self._lines.split(data)
+        self._published = offset + len(data)
+        if is_last:
+            lines += self._lines.end()
+        elif self._lines.has_bar_waiting:
+            self._publisher.schedule(self)
+        return lines

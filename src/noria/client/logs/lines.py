@@ -1,0 +1,82 @@
+"""Turn the bytes of a log into whole lines of harmless text."""
+
+from __future__ import annotations
+
+import codecs
+import math
+import time
+from collections.abc import Callable
+from typing import Final
+
+from noria.work.results.decode import printable
+
+LINE_BYTES_MAX: Final = 64 << 10
+"""An unfinished line is broken when it grows beyond this."""
+BAR_SECONDS: Final = 5.0
+"""Least time between two states of a progress bar."""
+MISSING: Final = b"[noria: lines are missing here]\n"
+
+Clean = Callable[[bytes], bytes]
+"""Removes the lines that are not meant for the user."""
+
+
+def after_gap(data: bytes) -> bytes:
+    """Mark a gap before the bytes, and drop their first line, which may lack its beginning."""
+    return MISSING + (data.partition(b"\n")[2] or b"..." + data)
+
+
+def decode_start(data: bytes) -> tuple[str, int]:
+    """Return the text and the length of the bytes, without a last character that is incomplete."""
+    return codecs.utf_8_decode(data, "replace", False)
+
+
+class Lines:
+    """Splits one log. Of a line with carriage returns, only the latest state counts, as in a terminal."""
+
+    def __init__(self, clean: Clean, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clean = clean
+        self._clock = clock
+        self._unfinished = b""
+        self._bar = ""
+        """The state of the unfinished line that was returned last."""
+        self._bar_at = -math.inf
+
+    @property
+    def has_bar_waiting(self) -> bool:
+        """Whether a later `split` returns a line even without new bytes."""
+        return self._state() not in ("", self._bar)
+
+    def split(self, data: bytes) -> list[str]:
+        """Return the lines that these bytes complete, and from time to time the state of a progress bar."""
+        whole, newline, self._unfinished = self._clean(self._unfinished + data).rpartition(b"\n")
+        lines = self._lines(whole.decode(errors="replace")) if newline else []
+        if (cut := self._unfinished.rstrip(b"\r").rfind(b"\r")) > 0:
+            self._unfinished = self._unfinished[cut:]
+        if len(self._unfinished) > LINE_BYTES_MAX:
+            text, length = decode_start(self._unfinished)
+            self._unfinished = self._unfinished[length:]
+            lines += self._lines(text)
+        if self.has_bar_waiting and self._clock() >= self._bar_at + BAR_SECONDS:
+            self._bar = self._state()
+            self._bar_at = self._clock()
+            lines.append(self._bar)
+        return lines
+
+    def end(self, mark: bytes = b"") -> list[str]:
+        """Return the unfinished line, if there is one, with a mark at its end."""
+        return self.split(mark + b"\n") if self._unfinished else []
+
+    def _lines(self, text: str) -> list[str]:
+        lines = text.split("\n")
+        if not text.replace("\n", " ").replace("\t", " ").isprintable():
+            lines = [_shown(line) for line in lines]
+        is_repeated = bool(self._bar) and lines[0] == self._bar
+        self._bar = ""
+        return lines[1:] if is_repeated else lines
+
+    def _state(self) -> str:
+        return _shown(decode_start(self._unfinished)[0]) if b"\r" in self._unfinished else ""
+
+
+def _shown(line: str) -> str:
+    return printable(line.rstrip("\r").rpartition("\r")[2])

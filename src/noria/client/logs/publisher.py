@@ -1,0 +1,152 @@
+"""Print the lines of an executor's calls, and store them for other processes."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import sys
+import threading
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from noria.client.logs.call_log import CallLog
+from noria.client.logs.lines import Clean
+from noria.primitives.errors import InvalidOption
+from noria.primitives.text import mask_unprintable
+
+if TYPE_CHECKING:
+    from noria.client.logs.store import LogWriter
+    from noria.client.network_futures import AnyNetworkFuture
+    from noria.market.requester.units import WorkUnit
+
+PUBLISH_SECONDS: Final = 0.25
+LABEL_LENGTH_MAX: Final = 80
+_NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
+
+
+def check_logs(logs: object, *, is_confidential: bool = False) -> bool:
+    """Return the option ``logs``, or raise `InvalidOption`."""
+    if not isinstance(logs, bool):
+        raise InvalidOption("logs", f"must be True or False, not {logs!r:.40}")
+    if logs and is_confidential:
+        raise InvalidOption(
+            "logs",
+            "cannot show a confidential job, whose logs leave the enclave only sealed and with the result: "
+            "remove it",
+        )
+    return logs
+
+
+def labelled(label: str, lines: Iterable[str]) -> str:
+    """Join lines, each after its call's label."""
+    return f"[{label}] " + f"\n[{label}] ".join(lines)
+
+
+class LogPublisher:
+    """Works in a thread of its own, so that a slow terminal or disk delays no running call.
+
+    Parameters
+    ----------
+    prints
+        Whether the lines go to standard error.
+    writer
+        Stores them in the journal, if the calls belong to a job.
+    attempts_repeat
+        Whether a call's next attempt repeats the same computation, as in the sandbox.
+
+    Attributes
+    ----------
+    lock
+        Guards the state of this object and of its logs. Nothing blocks while holding it.
+    """
+
+    def __init__(
+        self,
+        prints: bool,
+        writer: LogWriter | None = None,
+        clean: Clean = bytes,
+        *,
+        attempts_repeat: bool = True,
+    ) -> None:
+        self.prints = check_logs(prints)
+        self.clean = clean
+        self.attempts_repeat = attempts_repeat
+        # Reentrant, because a finaliser may stop a call while its thread holds a lock.
+        self.lock = threading.RLock()
+        self._publishing = threading.RLock()
+        self._writer = writer
+        self._numbers = itertools.count()
+        self._due: dict[CallLog, None] = {}
+        self._told: set[str] = set()
+        self._has_thread = False
+
+    def open(self, label: str) -> CallLog:
+        """Return a new call's log. A label without a number gets one, so that equal calls differ."""
+        if not _NUMBERED.match(label):
+            label = f"call {next(self._numbers)}: {label}"
+        return CallLog(self, label)
+
+    def attach(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
+        """Give a unit the log of its future."""
+        owner.live_log = owner.live_log or self.open(unit.label)
+        unit.log = owner.live_log
+
+    def tell(self, message: str) -> None:
+        """Publish a line of Noria's own, once."""
+        if message not in self._told:
+            self._told.add(message)
+            CallLog(self, "noria").end_attempt(b"", f"{message}\n".encode())
+
+    def schedule(self, log: CallLog) -> None:
+        """Publish a log's new lines soon."""
+        if not self.prints and self._writer is None:
+            return
+        with self.lock:
+            self._due[log] = None
+            if not self._has_thread:
+                # No thread starts while Python exits. The lines then come when their call ends.
+                with suppress(RuntimeError):
+                    threading.Thread(target=self._run, name="noria-logs", daemon=True).start()
+                    self._has_thread = True
+
+    def publish(self, log: CallLog) -> None:
+        """Print a log's new lines now, and queue them for the journal."""
+        if not self.prints and self._writer is None:
+            return
+        with self._publishing:
+            if not (lines := log.take_lines()):
+                return
+            label = mask_unprintable(log.label[:LABEL_LENGTH_MAX]) + "…" * (len(log.label) > LABEL_LENGTH_MAX)
+            if self._writer is not None:
+                self._writer.add(log.unit, label, "\n".join(lines))
+                self.schedule(log)
+            if log.context is not None:
+                log.context.run(_print, labelled(label, lines))
+
+    def flush(self) -> None:
+        """Publish and store all that is due."""
+        with self.lock:
+            due = self._due
+            self._due = {}
+        for log in due:
+            self.publish(log)
+        if self._writer is not None:
+            self._writer.flush()
+
+    def _run(self) -> None:
+        while True:
+            self.flush()
+            time.sleep(PUBLISH_SECONDS)
+            with self.lock:
+                if not self._due:
+                    self._has_thread = False
+                    return
+
+
+def _print(text: str) -> None:
+    # A missing or closed stream must not cost a result.
+    with suppress(AttributeError, OSError, ValueError):
+        sys.stderr.write(f"{text}\n")
+        sys.stderr.flush()

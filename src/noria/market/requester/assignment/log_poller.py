@@ -1,0 +1,154 @@
+"""The loop that asks a miner for the logs of its running units. No failure in it affects the session."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from noria.market.messages import (
+    LOG_BYTES_MAX,
+    NOT_MEMBER,
+    TAILED_BYTES_MAX,
+    UNITS_MAX,
+    MalformedWorkMessage,
+    Position,
+    Result,
+    Tail,
+    Tailed,
+)
+from noria.market.requester.assignment.connection import (
+    ANSWER_SECONDS,
+    Connection,
+    MinerRefused,
+    NotReachable,
+)
+from noria.market.requester.units import LiveLog, WorkUnit
+from noria.market.requester.verification.claim_checks import Claimant
+
+POLL_SECONDS: Final = 0.5
+FINISH_SECONDS: Final = 2.0
+"""Longest time for which results wait for the ends of their logs."""
+SPARING_BYTES_PER_SECOND: Final = 32 << 10
+"""The mean rate for logs that this process does not print, and for those that pass a relay."""
+REFUSALS: Final = {
+    "malformed": "a miner runs an older release: its owner can upgrade Noria",
+    NOT_MEMBER: "a miner sends live logs only to the members of its group",
+}
+
+
+@dataclass(slots=True, eq=False)
+class _Source:
+    """One unit's log at this miner."""
+
+    unit: bytes
+    log: LiveLog
+    position: int = 0
+    is_finished: bool = False
+
+
+class LogPoller:
+    """Asks for every unit alike, whichever replica is shown. Otherwise an auditor would recognise its role.
+
+    `running` returns the units that the miner has and the job still wants, by number and the oldest first.
+    """
+
+    def __init__(
+        self, claimant: Claimant, connection: Connection, running: Callable[[], Mapping[int, WorkUnit]]
+    ) -> None:
+        self._claimant = claimant
+        self._connection = connection
+        self._running = running
+        self._sources: dict[int, _Source] = {}
+        self._asking = asyncio.Lock()
+        self._is_refused = False
+
+    async def run(self) -> None:
+        """Poll until cancelled. The next run starts from the beginning, because the miner may restart."""
+        try:
+            while True:
+                # Short units end before their second round, and so cause no request.
+                earlier = set(self._sources)
+                self._refresh()
+                async with self._asking:
+                    size = await self._ask(self._unfinished(sorted(earlier)[:UNITS_MAX]))
+                await asyncio.sleep(self._pause_seconds(size or 0))
+        finally:
+            self._release(list(self._sources))
+
+    async def finish(self, results: list[Result]) -> None:
+        """Fetch the rest of the logs that were begun, and the ends of those that their results cut short."""
+        if full := [each.number for each in results if len(each.log) == LOG_BYTES_MAX]:
+            self._add(full, self._running())
+        due = {
+            number: source
+            for number, source in self._unfinished(each.number for each in results).items()
+            if source.position or (number in full and source.log.is_printed)
+        }
+        if not due:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FINISH_SECONDS), self._asking:
+                await self._ask_for_ends(due)
+        for source in due.values():
+            source.is_finished = True
+
+    async def _ask_for_ends(self, numbers: Iterable[int]) -> None:
+        while some := dict(islice(self._unfinished(numbers).items(), TAILED_BYTES_MAX // LOG_BYTES_MAX)):
+            if await self._ask(some) is None:
+                return
+            for source in some.values():
+                source.is_finished = True
+                source.log.complete(source)
+
+    async def _ask(self, sources: Mapping[int, _Source]) -> int | None:
+        """Feed the new bytes to their logs, and return their number; None without an answer."""
+        # An older miner lowers this peer's score for each request that it cannot read.
+        if self._is_refused or not sources:
+            return None
+        positions = [Position(number, source.position) for number, source in sources.items()]
+        request = Tail(self._claimant.job, self._claimant.index, positions)
+        try:
+            answer = await self._connection.ask(request, Tailed, timeout_seconds=ANSWER_SECONDS)
+        except MinerRefused as refusal:
+            if refusal.name in REFUSALS:
+                self._is_refused = True
+                next(iter(sources.values())).log.explain_delay(REFUSALS[refusal.name])
+            return None
+        except (NotReachable, MalformedWorkMessage):
+            return None
+        wanted = sources.keys() & self._running().keys() & self._sources.keys()
+        for piece in answer.pieces:
+            if piece.number in wanted:
+                source = sources[piece.number]
+                source.position = piece.offset + len(piece.data)
+                source.log.feed(source.unit, source, piece.offset, piece.data)
+        return sum(len(piece.data) for piece in answer.pieces)
+
+    def _pause_seconds(self, size: int) -> float:
+        if any(each.log.is_printed for each in self._sources.values()) and not self._connection.is_relayed:
+            return POLL_SECONDS
+        return max(POLL_SECONDS, size / SPARING_BYTES_PER_SECOND)
+
+    def _unfinished(self, numbers: Iterable[int]) -> dict[int, _Source]:
+        known = self._sources
+        return {each: known[each] for each in numbers if each in known and not known[each].is_finished}
+
+    def _refresh(self) -> None:
+        running = self._running()
+        self._release(self._sources.keys() - running.keys())
+        self._add(islice(running, UNITS_MAX), running)
+
+    def _add(self, numbers: Iterable[int], running: Mapping[int, WorkUnit]) -> None:
+        for number in numbers:
+            unit = running.get(number)
+            if unit is not None and unit.log is not None and number not in self._sources:
+                self._sources[number] = _Source(unit.unit_id, unit.log)
+
+    def _release(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            source = self._sources.pop(number)
+            source.log.release(source)

@@ -1,0 +1,123 @@
+"""Live logs through the executors of this machine, in the sandbox and in the jail."""
+
+import os
+import tempfile
+import time
+from concurrent.futures import wait
+
+import joblib
+import pytest
+
+import noria.joblib  # noqa: F401
+from noria import EnclaveRule, Executor, LocalExecutor, NativeExecutor
+from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
+from tests.node.networks import wait_for
+
+pytestmark = pytest.mark.slow
+
+
+def endless():
+    print("größe <b>\x1b[2J")
+    while True:
+        pass
+
+
+def count(lines):
+    for line in range(lines):
+        print("line", line)
+    print("last", end="")
+    return lines
+
+
+def needs_scratch_space():
+    print("before")
+    tempfile.mkdtemp()
+    print("after")
+
+
+def aborts():
+    count(9_000)
+    print()
+    os.abort()
+
+
+def looks_and_waits(seconds):
+    print("found", os.path.exists("state.txt"), end="", flush=True)  # noqa: PTH110
+    time.sleep(seconds)
+    raise KeyError
+
+
+@pytest.fixture(params=["sandbox", "jail"])
+def make(request):
+    if request.param == "jail":
+        require_jail()
+        return NativeExecutor.local
+    python_runtime()
+    return LocalExecutor
+
+
+@pytest.mark.parametrize("logs", [True, False])
+def test_a_running_call_shows_its_line_and_keeps_it_when_stopped(make, logs, capsys):
+    with make(1, logs=logs) as executor:
+        future = executor.submit(endless)
+        waiting = executor.submit(abs, future)
+        try:
+            wait_for("the line", lambda: future.log, 120)
+            assert (future.done(), waiting.log) == (False, "")
+        finally:
+            future.stop()
+    assert future.log == "größe <b>\\x1b[2J\n"
+    assert capsys.readouterr() == ("", f"[call 0: endless()] {future.log}" * logs)
+
+
+def test_the_lines_of_a_map_come_once_whole_and_before_their_results(make, capsys):
+    with make(2, logs=True) as executor:
+        assert list(executor.map(count, [900] * 3, chunksize=1)) == [900] * 3
+        lines = capsys.readouterr().err.splitlines()
+    for item in range(3):
+        label = f"[item {item}: count(900)] "
+        own = [line.removeprefix(label) for line in lines if line.startswith(label)]
+        assert own == [*(f"line {number}" for number in range(900)), "last"]
+    assert (len(lines), capsys.readouterr().err) == (3 * 901, "")
+
+
+def test_a_long_log_is_shown_to_its_end(make, capsys):
+    with make(1, logs=True) as executor:
+        executor.submit(count, 30_000)
+    assert capsys.readouterr().err.endswith("] line 29999\n[call 0: count(30000)] last\n")
+
+
+def test_logs_change_no_receipt_and_a_repeated_run_prints_nothing_twice(capsys):
+    python_runtime()
+    ended = []
+    for logs in (False, True):
+        with LocalExecutor(1, logs=logs, seed=1) as executor:
+            futures = [executor.submit(needs_scratch_space), executor.submit(aborts)]
+        ended.append([(future.receipt, future.log) for future in futures])
+    assert ended[0] == ended[1]
+    lines = [line.partition("] ")[2] for line in capsys.readouterr().err.splitlines() if "noria:" not in line]
+    assert (lines[:2], lines[-2:]) == (["before", "after"], ["line 8999", "last"])
+    assert len(set(lines)) == len(lines)
+
+
+def test_each_native_attempt_is_shown_without_the_jails_reports(capsys):
+    require_jail()
+    with NativeExecutor.local(1, logs=True, retries=1) as executor:
+        wait([executor.submit(looks_and_waits, 0.1)])
+    lines = [line.partition("] ")[2] for line in capsys.readouterr().err.splitlines()]
+    assert lines == ["found False", "[noria: another run of the call follows]", "found False"]
+
+
+def test_joblib_prints_a_line_once(capsys):
+    python_runtime()
+    with joblib.parallel_config(backend="noria", local=True, logs=True):
+        joblib.Parallel()(joblib.delayed(count)(1) for _ in range(1))
+    assert capsys.readouterr().err.count("line 0") == 1
+
+
+def test_an_unusable_option_is_refused():
+    with pytest.raises(ValueError, match="logs cannot show a confidential job"):
+        Executor(node="http://127.0.0.1:1", logs=True, confidential=EnclaveRule(simulated=True))
+    with pytest.raises(ValueError, match="logs must be True or False"):
+        LocalExecutor(logs="log.txt")
