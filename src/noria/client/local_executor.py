@@ -17,9 +17,10 @@ import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
+from copy import copy
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dispatcher import Dispatcher
@@ -198,11 +199,12 @@ class LocalExecutor(Executor):
         """
         from noria.inference.local_prompt import LocalPrompt
 
-        self._calls.check_open()
+        self._dispatcher.check_open()
         local = LocalPrompt(model, prompt, **sampling)
-        return self._calls.start(
+        future = self._calls.start(
             self._backend.start_unit, local.installed.source, local.unit.input, local.conclude
         )
+        return self._dispatcher.track(future)
 
     def map(
         self,
@@ -272,7 +274,7 @@ class LocalExecutor(Executor):
     def _estimate(
         self, fn: Callable[..., Any], sample: Iterable[Any], files: ExecutorFiles, *, compare: bool
     ) -> Estimate:
-        self._calls.check_open()
+        self._dispatcher.check_open()
         choice = self._backend.sandbox.choice
         function = PreparedFunction(fn, choice, streams=RandomStreams(0))
         units: list[UnitFiles] = []
@@ -315,6 +317,13 @@ class LocalExecutor(Executor):
         """Return the worker pool's statistics."""
         return self._pool.stats()
 
+    def options(self, *, fuel_limit: int | None = None, **refused: object) -> Self:
+        """Return a view on the same workers whose calls have another fuel limit. See `Executor.options`."""
+        view = copy(self)
+        view._backend = self._backend.with_options(fuel_limit, refused)
+        view._dispatcher = self._dispatcher.for_view(view._backend)
+        return view
+
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
     ) -> None:
@@ -329,6 +338,9 @@ class LocalExecutor(Executor):
         stop_running
             Also stop running calls.
         """
+        if (view := self._dispatcher.view) is not None:
+            view.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+            return
         self._calls.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
 
     def _repr_html_(self) -> str:

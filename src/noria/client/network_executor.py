@@ -16,9 +16,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from copy import copy
 from dataclasses import replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
@@ -362,8 +363,24 @@ class Executor(futures.Executor):
         RuntimeError
             After `shutdown`.
         """
-        self._job.check_open()
-        return self._job.calls.start(self._backend.start_archive, name, archive, conclude, shared, label)
+        self._dispatcher.check_open()
+        future = self._job.calls.start(self._backend.start_archive, name, archive, conclude, shared, label)
+        return self._dispatcher.track(future)
+
+    def options(self, *, fuel_limit: int | None = None, **refused: object) -> Self:
+        """Return a view: an executor with the same job and budget, whose calls have another fuel limit.
+
+        Its `shutdown`, and so its ``with`` block, ends only its own calls.
+
+        Raises
+        ------
+        ValueError
+            If the limit is out of range, or for any other option, such as those of `NativeExecutor.options`.
+        """
+        view = copy(self)
+        view._backend = self._backend.with_options(fuel_limit, refused)
+        view._dispatcher = self._dispatcher.for_view(view._backend)
+        return view
 
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
@@ -379,6 +396,9 @@ class Executor(futures.Executor):
         stop_running
             Also stop running calls. Miners do not charge for unfinished calls.
         """
+        if (view := self._dispatcher.view) is not None:
+            view.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+            return
         self._job.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
         self._backend.inputs.clear()
 
@@ -427,7 +447,7 @@ class Executor(futures.Executor):
         from noria.client.job.verified import FUEL_LIMIT_LONG
         from noria.client.local_executor import LocalExecutor
 
-        limit = self._job_thread.settings.fuel_limit or FUEL_LIMIT_LONG
+        limit = self._backend.fuel_limit or FUEL_LIMIT_LONG
         runtime = self._runtime or self._sandbox.choice.name
         options = self._sandbox.choice.options
         with LocalExecutor(
@@ -445,7 +465,7 @@ class Executor(futures.Executor):
             # Estimates set the caps on chain, which must not reveal the exact fuel of a confidential call.
             visible = fuel if self._job_thread.job_key is None else rounded_fuel(fuel, limit)
             self._job_thread.estimates.learn(kind_of(fn), visible)
-        return self._job.priced(measured)
+        return self._job.priced(measured, self._backend.fuel_limit)
 
     def stats(self) -> JobView:
         """Return a snapshot of the job's units, fuel, money and assignments."""

@@ -13,6 +13,7 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import FileNotWritten, NativeExecutor, OutOfFuel, ProgramFailed, UnencodableValue
+from noria.native.client.local import LocalJob
 from noria.native.client.retries.record import AttemptRecord
 from tests.native.jails import require_jail
 
@@ -126,24 +127,29 @@ def test_a_result_that_cannot_travel_is_not_computed_again():
 
 
 @pytest.mark.parametrize("method", ["cancel", "stop"])
-def test_a_call_can_be_cancelled_between_its_attempts(method):
-    with local(1, retries=10**6) as executor:
+def test_a_call_can_be_cancelled_between_its_attempts(method, monkeypatch):
+    has_room = LocalJob._has_room
+    monkeypatch.setattr(LocalJob, "_has_room", lambda job: has_room(job) and not job.view().done)
+    with local(retries=5) as executor:
         future = executor.submit_command(["false"])
-        blocker = executor.submit_command(["sleep", "100"])
-        while not blocker.running():
+        while executor.stats().units < 2:
             time.sleep(0.01)
-        attempts = future.attempts
         assert getattr(future, method)()
-        assert future.cancelled()
-        blocker.stop()
-    assert (future.attempts, future.cost, blocker.attempts) == (attempts, 0, 0)
+    assert (future.cancelled(), future.attempts, future.cost) == (True, 1, 0)
+
+
+def test_a_retry_goes_before_the_calls_that_have_not_begun():
+    with local(1, retries=2, checkpoint="state") as executor:
+        first = executor.submit_command(COUNT)
+        executor.submit_command(["true"]).result()
+        assert first.result(0) == b"xxx\n"
 
 
 @pytest.mark.parametrize("how", ["cancel_futures", "stop_running"])
 def test_a_shutdown_ends_endless_retries(how):
     executor = local(retries=10**9)
     futures = [executor.submit_command(["false"]) for _ in range(4)]
-    while futures[-1].attempts < 3:
+    while futures[0].attempts < 3:
         time.sleep(0.01)
     executor.shutdown(**{how: True})
     assert all(future.cancelled() or isinstance(future.exception(0), ProgramFailed) for future in futures)

@@ -71,7 +71,7 @@ class CommandMap:
         self._failure: Exception | None = None
         self._obstacle: Exception | None = None
 
-    def run(self, executor: NativeExecutor, *, is_resumable: bool) -> None:
+    def run(self, executor: NativeExecutor, *, is_resumable: bool, keeps_attempts: bool = False) -> None:
         """Run the due lines. After an error that is not a line's result, only wait for the ordered ones."""
         in_flight = 0
         with self._reporter.progress(one_line(self._template[0]), self._total) as progress:
@@ -81,7 +81,8 @@ class CommandMap:
                     command = line.command(self._template)
                     nonce = self._record.nonce(line, attempt) if is_resumable else None
                     label = f"line {line.number}: {shlex.join(command)}"[:200]
-                    future = executor.submit_command(command, nonce=nonce, label=label)
+                    attempts = self._record.attempts(line) if keeps_attempts else None
+                    future = executor.submit_command(command, nonce=nonce, label=label, record=attempts)
                     future.add_done_callback(partial(self._store, line, attempt))
                     in_flight += 1
                 with suppress(Empty):

@@ -1,7 +1,8 @@
 """The hidden record in the output folder, from which the same command resumes.
 
 ``.noria-run/run`` holds a `_Run`, and ``.noria-run/lines/KEY`` the latest `Ending` of each line, both in
-MessagePack. A call cannot overwrite them, because its hidden files are never saved.
+MessagePack. ``.noria-run/attempts/KEY`` holds a line's `AttemptRecord`, if it has retries or a checkpoint.
+A call cannot overwrite them, because its hidden files are never saved.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.batch.native.lines import Line
+from noria.native.client.retries.record import AttemptRecord
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
 from noria.primitives.disk.storage_faults import writing
@@ -47,13 +49,18 @@ class _Run(msgspec.Struct, frozen=True):
 class RunRecord:
     """The endings of a command's lines. Any thread may write that of a line."""
 
-    def __init__(self, lines: Path, run_id: bytes) -> None:
+    def __init__(self, lines: Path, run: _Run) -> None:
         self._lines = lines
-        self._id = run_id
+        self._run = run
 
     def nonce(self, line: Line, attempt: int) -> bytes:
         """Return a call's nonce. It is the same after a crash, so a miner returns the result that it kept."""
-        return hashlib.sha256(self._id + f"{line.key} {attempt}".encode()).digest()
+        return hashlib.sha256(self._run.id + f"{line.key} {attempt}".encode()).digest()
+
+    def attempts(self, line: Line) -> AttemptRecord:
+        """Return a line's failed attempts. After a change to the command or its files, it has none."""
+        seed = hashlib.sha256(msgspec.msgpack.encode((self._run, line.key))).digest()
+        return AttemptRecord(self._lines.with_name("attempts") / line.key, seed)
 
     def read(self, line: Line) -> Ending | None:
         """Return a line's latest ending."""
@@ -99,7 +106,7 @@ def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> 
         for partial in output_dir.rglob(".noria-*.partial") if earlier else ():
             with writing(partial):
                 partial.unlink()
-        yield RunRecord(lines, run.id)
+        yield RunRecord(lines, run)
 
 
 def _difference(earlier: _Run | None, run: _Run) -> str:

@@ -34,7 +34,7 @@ _SANDBOX_OPTIONS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """An installed command and its calls. The three limits are those of `NativeExecutor`.
+    """An installed command and its calls. The options of a call are those of `NativeExecutor`.
 
     Attributes
     ----------
@@ -58,6 +58,8 @@ class Command:
     memory: str | None = None
     time_limit: str | None = None
     is_local: bool = False
+    retries: int = 0
+    checkpoint: str | None = None
 
 
 def run_lines(
@@ -87,6 +89,9 @@ def run_lines(
             raise BadArgument(f"{name} does not work with a native command: remove the option")
     output_dir = command.output_dir
     is_resumable = output_dir is not None
+    if command.checkpoint and not (command.retries or is_resumable):
+        raise BadArgument("no attempt would get the checkpoint: add --retries, or --output-dir to resume")
+    keeps_attempts = is_resumable and bool(command.retries or command.checkpoint)
     with file_errors(), ExitStack() as stack:
         folder = UnitFolder(command.files, output_dir, native_bytes=FOLDER_BYTES_MAX, reporter=job.reporter)
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
@@ -97,7 +102,7 @@ def run_lines(
             calls.deliver_ready()
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
-                    calls.run(executor, is_resumable=is_resumable)
+                    calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
             calls.check()
         except KeyboardInterrupt:
             again = "; run the same command again to resume" if is_resumable else ""
@@ -116,6 +121,8 @@ def _connect(job: BatchJob, command: Command) -> NativeExecutor:
         "cores_per_call": command.cores_per_call,
         "memory": command.memory,
         "time_limit": command.time_limit,
+        "retries": command.retries,
+        "checkpoint": command.checkpoint,
         "output": command.output_dir,
         "progress": False,
     }

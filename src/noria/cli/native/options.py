@@ -58,6 +58,25 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    retries: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            min=0,
+            help="Repeat a failed call up to N times. Each attempt is paid.",
+            show_default="0",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+    checkpoint: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="File in which a call saves its progress for its next attempt.",
+            show_default=False,
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
 
     def check(self) -> None:
         """Raise `BadArgument` for a limit without ``--native``."""
@@ -65,6 +84,8 @@ class CallOptions:
             "--cores-per-call": self.cores_per_call,
             "--memory": self.memory,
             "--time-limit": self.time_limit,
+            "--retries": self.retries,
+            "--checkpoint": self.checkpoint,
         }
         for option, value in limits.items():
             if value is not None and not self.native:

@@ -50,6 +50,8 @@ def run_command(
         cores_per_call=native.cores_per_call,
         memory=native.memory,
         time_limit=native.time_limit,
+        retries=native.retries or 0,
+        checkpoint=native.checkpoint,
         is_local=is_local,
     )
     job = terminal_job(budget, options)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, Self
@@ -13,6 +13,7 @@ from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
+from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
@@ -57,6 +58,13 @@ class LocalBackend:
         """Return a backend on the same pool, with another environment and initializer."""
         other = copy.copy(self)
         other.sandbox = replace(self.sandbox, choice=self.sandbox.choice.with_setup(setup))
+        return other
+
+    def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:
+        """Return the backend of a view, or raise `InvalidOption`."""
+        check_sandbox_options(fuel_limit, refused)
+        other = copy.copy(self)
+        other._fuel_limit = fuel_limit or self._fuel_limit
         return other
 
     def check_open(self) -> None:

@@ -14,12 +14,14 @@ import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from copy import copy
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar
 
 from noria.client.dispatch.dispatcher import Dispatcher
 from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.views import FOR_ALL_CALLS
 from noria.client.files.executor_files import AnyPath
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
@@ -35,9 +37,10 @@ from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.native.client.backend import NativeBackend, NativeCalls
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import Origins
-from noria.native.client.limits import CallOptions, refuse_options
+from noria.native.client.limits import REFUSED, CallOptions, refuse_options
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
+from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
@@ -233,7 +236,12 @@ class NativeExecutor(futures.Executor):
         return self._dispatcher.submit(fn, args, kwargs)
 
     def submit_command(
-        self, argv: Sequence[AnyPath], *, nonce: bytes | None = None, label: str = ""
+        self,
+        argv: Sequence[AnyPath],
+        *,
+        nonce: bytes | None = None,
+        label: str = "",
+        record: AttemptRecord | None = None,
     ) -> NativeFuture[bytes]:
         """Schedule a program that the miners have installed. The future's value is its standard output.
 
@@ -246,16 +254,20 @@ class NativeExecutor(futures.Executor):
             limits with this nonce gets the result that a miner has kept, and does not pay again.
         label
             Names the unit in `noria web`.
+        record
+            For `noria job run`: keeps the call's attempts and checkpoint on disk, and replaces `nonce`.
 
         Raises
         ------
         TypeError, ValueError
             If the command is no list of strings and paths, or is empty or too long.
         """
-        self._lifetime.check_open()
+        self._dispatcher.check_open()
         if isinstance(argv, str | bytes | os.PathLike):
             raise TypeError(f'a command is a list, such as ["ls", "-l"], not {argv!r:.80}')
-        return self._backend.calls.start(self._backend.start_command, argv, nonce, label)
+        future = self._backend.calls.start(self._backend.start_command, argv, nonce, label, record)
+        self._backend.calls.name(future, label or " ".join(map(str, argv))[:200])
+        return self._dispatcher.track(future)
 
     def map(
         self,
@@ -275,10 +287,49 @@ class NativeExecutor(futures.Executor):
             fn, iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize
         )
 
+    def options(
+        self,
+        *,
+        cores_per_call: int | None = None,
+        memory: str | int | None = None,
+        time_limit: str | float | None = None,
+        retries: int | None = None,
+        checkpoint: AnyPath | None = None,
+        env: Mapping[str, str] | None = None,
+        **refused: object,
+    ) -> Self:
+        """Return a view: an executor with the same job and budget, whose calls have other options.
+
+        An option that is left out keeps its value. `env` adds to the variables, and ``checkpoint=""`` removes
+        the checkpoint. The view's `shutdown`, and so its ``with`` block, ends only its own calls.
+
+        Raises
+        ------
+        ValueError
+            If an option is out of range, or cannot differ between calls.
+        """
+        for name in refused:
+            raise InvalidOption(name, REFUSED.get(name, FOR_ALL_CALLS))
+        given: dict[str, Any] = {
+            "cores_per_call": cores_per_call,
+            "memory": memory,
+            "time_limit": time_limit,
+            "retries": retries,
+            "checkpoint": checkpoint,
+        }
+        changes = {name: value for name, value in given.items() if value is not None}
+        view = copy(self)
+        view._backend = self._backend.with_options(replace(self._backend.native.options, **changes), env)
+        view._dispatcher = self._dispatcher.for_view(view._backend)
+        return view
+
     def shutdown(
         self, wait: bool = True, *, cancel_futures: bool = False, stop_running: bool = False
     ) -> None:
         """Refuse new calls and close the job when the submitted calls have ended. See `Executor.shutdown`."""
+        if (view := self._dispatcher.view) is not None:
+            view.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
+            return
         self._lifetime.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)
         self._backend.clear()
 

@@ -103,6 +103,7 @@ class LocalJob:
             self._logs.attach(unit, owner)
             self._live[unit] = _Live(owner)
             self._waiting[unit] = split_input(unit.parts[0].data)[0]
+            self._waiting.move_to_end(unit, last=not unit.is_next)
             self._units += 1
             self._changed.notify_all()
 

@@ -19,9 +19,10 @@ from noria.market.requester.assignment.connection import (
 )
 from noria.market.requester.confidential.enclave_search import ASKED_MAX
 from noria.market.requester.errors import NoMachine, plain_text
+from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.units import WorkUnit
-from noria.native.calls import Call
+from noria.native.calls import Call, split_input
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
@@ -64,6 +65,50 @@ def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
     return NoMachine(f"{who} can run this call:\n  " + ";\n  ".join(listed))
 
 
+def choose_miners(
+    offers: Mapping[Address, MinerOffer],
+    problems: Mapping[Address, str],
+    units: Sequence[WorkUnit],
+    plan: JobPlan,
+    most: int,
+) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+    """Return up to `most` miners for a job, and the unit that sizes its caps.
+
+    That is the first of `units` that miners fit, and if possible one that the budget covers. Later calls may
+    have any size, so the job also hires the largest machines, and then those that are too small for now.
+
+    Raises
+    ------
+    NoMachine
+        If too few miners fit any of the units.
+    """
+    possible = []
+    for unit in units:
+        fitting = [miner for miner, lack in shortfalls(offers, unit).items() if not lack]
+        if len(fitting) >= plan.replicas:
+            prices = sorted(offers[miner].price for miner in fitting)[: plan.replicas]
+            if unit.fuel_limit * sum(prices) <= plan.budget:
+                possible = [(unit, fitting)]
+                break
+            possible = possible or [(unit, fitting)]
+    if not possible:
+        lacking = {miner: lack for miner, lack in shortfalls(offers, units[0]).items() if lack}
+        raise no_machine({**problems, **lacking}, plan.replicas)
+    unit, fitting = possible[0]
+    ranked = list(dict.fromkeys([*fitting, *offers]))
+    by_cores = sorted(ranked, key=lambda miner: -offers[miner].machine.cores)[: plan.replicas]
+    by_memory = sorted(ranked, key=lambda miner: -offers[miner].machine.memory_bytes)[: plan.replicas]
+    keepers = [miner for miner in fitting if offers[miner].machine.kept]
+    chosen = list(dict.fromkeys([*fitting[: plan.replicas], *keepers, *by_cores, *by_memory, *ranked]))[:most]
+    return {miner: offers[miner] for miner in ranked if miner in chosen}, unit
+
+
+def shortfalls(offers: Mapping[Address, MinerOffer], unit: WorkUnit) -> dict[Address, str]:
+    """Return what each miner `lacks` for a unit."""
+    call, _ = split_input(unit.parts[0].data)
+    return {miner: lacks(offer.machine, call, unit) for miner, offer in offers.items()}
+
+
 class NativeSearch:
     """Asks miners for their offers to the account of `key`."""
 
@@ -76,11 +121,10 @@ class NativeSearch:
         self,
         miners: Sequence[Address],
         call: Call,
-        unit: WorkUnit,
         max_price: int,
         banned: Container[Address],
     ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
-        """Return the offers that fit a unit, the most useful first, and what the other miners lack."""
+        """Return the offers of all sizes, the most useful first, and why the other miners cannot serve."""
 
         async def answer(miner: Address) -> MinerOffer | str:
             terms = await hiring_terms(self._access, miner, max_price, banned)
@@ -89,10 +133,9 @@ class NativeSearch:
             machine = await self._ask(miner, call.command[0] if call.command else "")
             if isinstance(machine, str):
                 return machine
-            problems = [lacks(machine, call, unit)]
             if call.command and not machine.has_command:
-                problems.append(f"lacks the command {call.command[0]!r} (install it, or use --native-path)")
-            return ", ".join(filter(None, problems)) or MinerOffer(terms.price, machine)
+                return f"lacks the command {call.command[0]!r} (install it, or use --native-path)"
+            return MinerOffer(terms.price, machine)
 
         answers: dict[Address, MinerOffer | str] = {}
         for group in groups(list(dict.fromkeys(miners))[:ASKED_MAX]):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,18 +26,23 @@ from noria.market.requester.status import JobView
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
-from noria.native.client.search import MinerOffer, NativeSearch, no_machine
+from noria.native.client.search import MinerOffer, NativeSearch, choose_miners, shortfalls
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
 
 
-def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call: Call) -> JobConfig:
-    """Direct a job to these miners, with caps that suit its first call; raise `BudgetSpent` if none can."""
+def native_config(
+    config: JobConfig, offers: Mapping[Address, MinerOffer], call: Call, unfit: Collection[Address] = ()
+) -> JobConfig:
+    """Direct a job to these miners, with caps that suit its first call; raise `BudgetSpent` if none can.
+
+    The miners `unfit` cannot run that call. A cap could strand money there, so all caps then start at 0.
+    """
     plan = config.plan
     count = len(offers)
-    limits = sorted(call.fuel_limit * offer.price for offer in offers.values())
+    limits = sorted(call.fuel_limit * offer.price for miner, offer in offers.items() if miner not in unfit)
     if (needed := sum(limits[: plan.replicas])) > plan.budget:
         raise BudgetSpent(
             f"one call reserves {exact_amount(needed)} for its whole time limit, but the budget is "
@@ -55,7 +60,7 @@ def native_config(config: JobConfig, offers: Mapping[Address, MinerOffer], call:
             public=False,
             named=tuple(offers),
             miners=count,
-            share=Wei(share if share >= limits[-1] else 0),
+            share=Wei(share if share >= limits[-1] and not unfit else 0),
         ),
         rules=replace(config.rules, public=False, output_bytes_max=OUTPUT_BYTES_MAX, is_native=True),
     )
@@ -96,17 +101,16 @@ class NativeJobThread(JobThread):
         call, _ = split_input(first.parts[0].data)
         royalty = await self._connected.royalty(PROGRAM)
         offers, problems = await NativeSearch(access, transport, self.wallet.key).ask(
-            miners, call, first, config.plan.max_price - royalty, journal.bans(access.genesis_root)
+            miners, call, config.plan.max_price - royalty, journal.bans(access.genesis_root)
         )
-        if len(offers) < config.replicas:
-            raise no_machine(problems, config.replicas)
+        offers = {miner: replace(offer, price=offer.price + royalty) for miner, offer in offers.items()}
+        offers, first = choose_miners(offers, problems, self._early or [first], config.plan, settings.miners)
+        unfit = {miner: lack for miner, lack in shortfalls(offers, first).items() if lack}
         for miner, problem in problems.items() if settings.named else ():
             self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
-        offers = {
-            miner: replace(offer, price=offer.price + royalty)
-            for miner, offer in list(offers.items())[: settings.miners]
-        }
-        config = native_config(config, offers, call)
+        for miner, lack in unfit.items() if settings.named else ():
+            self._warn_network(f"the first call cannot run on {checksum_address(miner)}, which {lack}")
+        config = native_config(config, offers, split_input(first.parts[0].data)[0], unfit)
         job = NativeJob(
             self._connected.job_contract(self.wallet),
             transport,

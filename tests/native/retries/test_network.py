@@ -1,0 +1,155 @@
+"""Views, retries and checkpoints on real miners: one with one core, and one with two."""
+
+import importlib
+import math
+import random
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from noria import BudgetSpent, Executor, NativeExecutor, NoMachine, OutOfFuel
+from noria.client.wallet import open_wallet
+from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.client import attempts
+from noria.node.config_sources import load_config
+from noria.node.devnet.processes import kill_node, running, start_nodes
+from noria.node.devnet.settings import change_settings
+from noria.node.services.market import unlock_account
+from noria.primitives.addresses import checksum_address
+from tests.cli.market_network import User
+from tests.client.runtime import python_runtime
+from tests.conftest import REPOSITORY
+from tests.market.processes import has_blocks
+from tests.native.jails import require_jail
+from tests.node.networks import make_quick_network, started, wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+SECONDS = 300
+
+
+@pytest.fixture(scope="module")
+def network(tmp_path_factory):
+    def make():
+        network = make_quick_network(home / "network", 2)
+        for name, value in User(network, home).environment.items():
+            patch.setenv(name, value)
+        change_settings(
+            network,
+            {"job_workers": 1, "native": True, "native_for": [checksum_address(open_wallet().address)]},
+        )
+        change_settings(replace(network, nodes=network.nodes[1:]), {"job_workers": 2})
+        return network
+
+    require_jail()
+    python_runtime()
+    home = tmp_path_factory.mktemp("retries")
+    with pytest.MonkeyPatch.context() as patch, started(make) as network:
+        yield network
+
+
+@pytest.fixture
+def miners(network, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    if stopped := [node for node in network.nodes if not running(network, node)]:
+        start_nodes(network, stopped)
+    wait_for("blocks", lambda: all(has_blocks(node, 1) for node in network.nodes), SECONDS)
+    return [unlock_account(load_config(network.config(node), {}, {})[0]).address for node in network.nodes]
+
+
+@pytest.mark.filterwarnings("ignore:the first call cannot run")
+def test_calls_of_all_sizes_share_a_job_whose_budget_ends_the_retries(miners):
+    with NativeExecutor("0.12 NOR", miners=miners, memory="128 MiB", time_limit=5) as executor:
+        huge = executor.options(cores_per_call=3).submit_command(["true"])
+        large = executor.options(cores_per_call=2).submit_command(["true"])
+        assert isinstance(huge.exception(), NoMachine)
+        assert large.result() == b""
+        assert len(executor.stats().assignments) == 2
+        view = executor.options(cores_per_call=2, retries=1000, checkpoint="state")
+        failing = view.submit_command(
+            ["sh", "-c", "(cat state; printf x) > new; mv new state; sleep .2; false"]
+        )
+    assert isinstance(failing.exception(), BudgetSpent)
+    assert failing.checkpoint.read_text() == "x" * failing.attempts
+    assert (
+        large.cost < large.cost + failing.cost == int(executor.stats().spent) <= int(executor.stats().budget)
+    )
+
+
+def test_a_view_of_a_verified_job_has_its_own_fuel_limit(miners):
+    with Executor(miners=miners) as executor:
+        with executor.options(fuel_limit=10**6) as view:
+            short = view.submit(abs, -1)
+            with pytest.raises(OutOfFuel):
+                list(view.map(abs, [-2]))
+        assert (type(short.exception()), short.fuel) == (OutOfFuel, 10**6)
+        assert executor.submit(abs, -1).result() == 1
+
+
+def walk(is_slow):
+    """Take four steps over more than one chunk of state. A slow call has time for only one."""
+    path = Path("state")
+    state = path.read_bytes() if path.exists() else b"\0"
+    while state[0] < 4:
+        state = bytes([state[0] + 1]) + random.Random(state).randbytes(1_200_000)
+        path.write_bytes(state)
+        time.sleep(1000 * (is_slow and state[0] < 4))
+    return random.Random(state).random()
+
+
+def connect(view):
+    """Open the job, wait for the larger miner, and return the cost of that."""
+    calls = [view.options(cores_per_call=cores).submit_command(["true"]) for cores in (1, 2)]
+    assert [call.result() for call in calls] == [b"", b""]
+    return sum(call.cost for call in calls)
+
+
+def kill_during_a_retry(network, future, seconds):
+    """Kill the larger miner, which a job prefers, while it runs an attempt that has a checkpoint."""
+    victim = network.nodes[1]
+
+    def is_busy():
+        log = network.log(victim).read_text()
+        return log.rfind("native_call_started") > log.rfind("native_call_ended")
+
+    wait_for("a retry", lambda: future.done() or (future.attempts and is_busy()), seconds, pause=0.05)
+    assert not future.done(), future.exception()
+    kill_node(network, victim)
+
+
+def test_a_call_outlasts_three_time_limits_and_a_killed_miner(network, miners, monkeypatch):
+    monkeypatch.setattr(attempts, "AWAY_SECONDS", (1.0, 1.0))
+    with NativeExecutor("5 NOR", miners=miners, memory="256 MiB") as executor:
+        view = executor.options(time_limit=5, retries=3, checkpoint="state")
+        opening = connect(view)
+        future = view.submit(walk, True)
+        kill_during_a_retry(network, future, SECONDS)
+    assert (future.result(), future.attempts) == (walk(False), 4)
+    assert opening + future.cost == int(executor.stats().spent)
+    assert all(each.fuel >= 5 * FUEL_PER_CORE_SECOND for each in executor.stats().assignments)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(3600)
+def test_the_pytorch_example_ends_with_the_weights_of_an_uninterrupted_run(network, miners, monkeypatch):
+    torch = pytest.importorskip("torch")
+    monkeypatch.syspath_prepend(REPOSITORY / "examples" / "torch")
+    example = importlib.import_module("long_training")
+    torch.set_num_threads(1)
+    began = time.process_time()
+    accuracy = example.train(example.STEPS)
+    seconds = math.ceil((time.process_time() - began) / 3.5)
+    Path(example.CHECKPOINT).unlink()
+
+    with NativeExecutor("50 NOR", miners=miners, memory="1 GiB", output="out") as executor:
+        view = executor.options(time_limit=seconds, retries=50, checkpoint=example.CHECKPOINT)
+        connect(view.options(checkpoint=""))
+        future = view.submit(example.train, example.STEPS)
+        kill_during_a_retry(network, future, 1800)
+    print(f"time limit: {seconds} s\n{future.log}")
+    assert future.result() == accuracy > 0.9
+    assert future.attempts > 3
+    assert all(each.fuel >= seconds * FUEL_PER_CORE_SECOND for each in executor.stats().assignments)
+    weights = [torch.load(path, weights_only=True) for path in ("long.pt", "out/long.pt")]
+    torch.testing.assert_close(*weights, rtol=0, atol=0)
