@@ -25,6 +25,22 @@ LOCAL_JOB: Final = 0
 """A job number that no chain uses."""
 
 
+def local_receipt(record: UnitRecord, index: int) -> Receipt:
+    """Return the receipt of a unit that ran on this machine."""
+    return Receipt(
+        genesis_root=ZERO_HASH,
+        job=LOCAL_JOB,
+        k=0,
+        miner=ZERO_ADDRESS,
+        index=index,
+        unit_id=record.unit_id,
+        output_id=record.output_id,
+        status=record.status,
+        fuel=record.fuel,
+        weight=0,
+    )
+
+
 class CallFuture(UnitFuture[T], ShownFuture[T]):
     """A `concurrent.futures.Future` with a receipt, returned by `LocalExecutor.submit`.
 
@@ -72,19 +88,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         Chain, job, miner and weight are zero, because local work is neither ordered nor paid. The index
         counts the executor's calls. The other fields match a miner's receipt for the same unit.
         """
-        record = self._known()
-        return Receipt(
-            genesis_root=ZERO_HASH,
-            job=LOCAL_JOB,
-            k=0,
-            miner=ZERO_ADDRESS,
-            index=self._index,
-            unit_id=record.unit_id,
-            output_id=record.output_id,
-            status=record.status,
-            fuel=record.fuel,
-            weight=0,
-        )
+        return local_receipt(self._known(), self._index)
 
     @property
     def log(self) -> str:
@@ -136,6 +140,10 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         decode = self.conclude
         assert decode is not None
         self.conclude = lambda last: self._files.conclude(decode, last, self._known().unit_id)
+        if self._files.record is not None:
+            from noria.client.resume.sandbox import saving
+
+            self.conclude = saving(self._files.record, self, self.conclude)
         if self._live_log is not None:
             self._live_log.close()
         super().settle(outcome)

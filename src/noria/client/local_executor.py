@@ -23,7 +23,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.dispatcher import Dispatcher
+from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.local_backend import LocalBackend
 from noria.client.dispatch.sandbox import SandboxCalls
@@ -35,6 +35,7 @@ from noria.client.futures import CallFuture
 from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
+from noria.client.resume.option import Changed, run_of
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
 from noria.work.preludes.call_setup import call_setup
@@ -83,6 +84,11 @@ class LocalExecutor(Executor):
         The folder for the files that calls write. No existing file is overwritten.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`.
+    resume
+        A folder that keeps finished calls, so that the next run of the script reuses them. See
+        `docs/reference/compute/resume.md`.
+    changed
+        ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     initializer, initargs
         A function that each unit calls with these arguments before its first call, which sees the globals
         that it sets.
@@ -114,6 +120,8 @@ class LocalExecutor(Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        resume: AnyPath | None = None,
+        changed: Changed = None,
         trust_results: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
@@ -133,6 +141,7 @@ class LocalExecutor(Executor):
             output=output,
             trust_results=trust_results,
         )
+        run = run_of(resume, changed, sandbox.files, sandbox.streams)
         self._backend = LocalBackend(
             sandbox,
             workers,
@@ -143,7 +152,8 @@ class LocalExecutor(Executor):
             wall_seconds=wall_seconds,
             logs=logs,
         )
-        self._dispatcher: Dispatcher[CallFuture[Any]] = Dispatcher(self._backend)
+        self._backend.calls.run = run
+        self._dispatcher: Dispatcher[CallFuture[Any]] = dispatcher_for(self._backend)
         self._calls = self._backend.calls
         self._pool = self._backend.pool
         # Dask and other libraries read this attribute of the standard executors.
@@ -200,6 +210,7 @@ class LocalExecutor(Executor):
         from noria.inference.local_prompt import LocalPrompt
 
         self._dispatcher.check_open()
+        self._calls.refuse_resume("submit_prompt")
         local = LocalPrompt(model, prompt, **sampling)
         future = self._calls.start(
             self._backend.start_unit, local.installed.source, local.unit.input, local.conclude

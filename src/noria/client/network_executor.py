@@ -31,6 +31,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
 from noria.client.random_streams import RandomStreams
+from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
@@ -136,6 +137,11 @@ class Executor(futures.Executor):
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`. **This lets the
         miners run code on this machine.** See `docs/guide/objects.md`.
+    resume
+        A folder that keeps finished calls, so that the next run of the script reuses them. See
+        `docs/reference/compute/resume.md`.
+    changed
+        ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     initializer, initargs
         A function that each unit calls with these arguments before its first call, which sees the globals
         that it sets.
@@ -185,18 +191,24 @@ class Executor(futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        resume: AnyPath | None = None,
+        changed: Changed = None,
         trust_results: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
         env: Mapping[str, str] | None = None,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
-        from noria.client.dispatch.dispatcher import Dispatcher
+        from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
         from noria.client.dispatch.network_backend import NetworkBackend
         from noria.client.job.settings import JobOptions, settings_of
         from noria.client.job.verified import VerifiedJob
         from noria.client.linger.option import linger_of
 
+        if resume is not None and confidential is not None:
+            raise InvalidOption(
+                "resume", "would store the results of a confidential job: remove one of the two"
+            )
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
         setup = call_setup(env, initializer, initargs)
@@ -236,6 +248,7 @@ class Executor(futures.Executor):
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
         settings = replace(settings, linger_seconds=linger_of(linger, settings))
+        run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice)
         self.choice = settings.choice
         self._runtime = runtime
         self._prints_logs = logs
@@ -243,8 +256,11 @@ class Executor(futures.Executor):
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files)
         self._job_thread = self._job.thread
+        if run is not None:
+            run.view = self._job_thread.view
+            self._job.calls.run = run
         self._backend = NetworkBackend(sandbox, self._job)
-        self._dispatcher: Dispatcher[AnyNetworkFuture] = Dispatcher(self._backend)
+        self._dispatcher: Dispatcher[AnyNetworkFuture] = dispatcher_for(self._backend)
         self.job = self._job.handle
 
     @staticmethod

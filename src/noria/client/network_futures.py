@@ -181,6 +181,8 @@ class NetworkFuture(ShownFuture[T]):
             self.live_log.close()
         try:
             result = self.unit_files.conclude(conclude, outcome, settled.unit_id)
+            if self.unit_files.record is not None:
+                self.unit_files.record.save(settled, result)
         except Exception as error:
             self.live_log = None
             # This package's frames would not help the user.

@@ -6,7 +6,7 @@ import copy
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
@@ -21,6 +21,9 @@ from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime, ensure_installed
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
+
+if TYPE_CHECKING:
+    from noria.client.resume.tier import Tier
 
 WINDOW_PER_WORKER: Final = 4
 """Maximum number of a map's queued or running calls per worker."""
@@ -71,13 +74,21 @@ class LocalBackend:
         """Raise `RuntimeError` after shutdown. The pool itself refuses a forked process."""
         self.calls.check_open()
 
+    def resume_tier(self) -> Tier:
+        """Return what ``resume`` needs to know of this backend's calls."""
+        from noria.client.resume.sandbox import SandboxTier
+
+        return SandboxTier(self.sandbox)
+
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
 
         def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[Any]:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
             label = call_label(function.name, *arguments)
-            return self.start_call(function, function.call(*arguments), files, label=label)
+            return self.start_call(
+                function, function.call(*arguments, keys=files.streams), files, label=label
+            )
 
         return CallPlan(fn, self.sandbox.prepare, start)
 
@@ -89,7 +100,7 @@ class LocalBackend:
         function.begin_map(read_items())
 
         def start(unit: MapUnit) -> CallFuture[Any]:
-            call = function.chunk(unit.calls, unit.first, chunksize)
+            call = function.chunk(unit.calls, unit.first, chunksize, unit.files.streams)
             label = chunk_label(function.name, unit.calls, unit.first)
             return self.start_call(function, call, unit.files, label=label, is_bounded=True)
 
@@ -108,7 +119,7 @@ class LocalBackend:
         call, conclude = self.sandbox.objects.prepare(
             function.name, call, has_folder=files.source is not None, kind=function.kind
         )
-        files.classes = call.classes
+        files.note_call(call)
         program = self._program(function.name, call.runtime)
         return self.start_unit(
             program, call.archive, conclude, files, label=label or function.name, is_bounded=is_bounded

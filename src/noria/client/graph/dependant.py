@@ -77,6 +77,7 @@ class DependantFuture(ShownFuture[T]):
         unit.add_done_callback(lambda _: once.pop()._end())
 
     def _end(self) -> None:
+        self.is_reused = getattr(self._unit, "is_reused", False)
         if self._unit.cancelled():
             self._set_cancelled()
         elif (error := self._unit.exception()) is not None:

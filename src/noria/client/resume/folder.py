@@ -23,6 +23,7 @@ NAME: Final = ".noria-resume"
 VERSION: Final = 1
 FLUSH_SECONDS: Final = 0.05
 """The pause between two flushes, during which commits gather."""
+CLOSE_SECONDS: Final = 60.0
 SCHEMA: Final = "create table if not exists facts (name text primary key, value) without rowid;"
 
 
@@ -61,7 +62,8 @@ class ResumeFolder:
                 raise ResumeError(f"a newer release of Noria wrote {path}: upgrade, or name another folder")
             self.id = self.fact("id", os.urandom(16))
             self.flush()
-            threading.Thread(target=self._flush_in_groups, name="noria-resume", daemon=True).start()
+            self._flusher = threading.Thread(target=self._flush_in_groups, name="noria-resume", daemon=True)
+            self._flusher.start()
             self._opened = opened.pop_all()
 
     def _lock_folder(self, opened: ExitStack) -> None:
@@ -111,9 +113,9 @@ class ResumeFolder:
             with self._changed:
                 self._is_closed = True
                 self._changed.notify()
-            # The commits stay in the log, and miners keep what was not acknowledged.
-            with self._opened, suppress(ResumeError):
-                self.flush()
+            # A finaliser may run in that thread, in the middle of a flush.
+            if threading.current_thread() is not self._flusher:
+                self._flusher.join(CLOSE_SECONDS)
 
     def _flush_in_groups(self) -> None:
         while not self._is_closed:
@@ -124,6 +126,9 @@ class ResumeFolder:
                 self.flush()
             with self._changed:
                 self._changed.wait_for(lambda: self._is_closed, FLUSH_SECONDS)
+        # After a failure the commits stay in the log, and miners keep what was not acknowledged.
+        with self._opened, suppress(ResumeError):
+            self.flush()
 
     def _is_at(self, path: Path) -> bool:
         """Return whether a path leads here. The user may have deleted the folder to begin anew."""

@@ -27,6 +27,8 @@ class Legend(msgspec.Struct, frozen=True):
     """The number of calls that have step numbers of their own."""
     passes_positions: bool = False
     widens_positions: bool = False
+    may_draw: bool = True
+    """Whether the calls may draw random numbers."""
 
     def resolved(self, present: Code, *, trusts_order: bool) -> Code:
         """Return the `present` code by the stored labels. Only their order tells namesakes apart."""

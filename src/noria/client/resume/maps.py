@@ -57,14 +57,14 @@ class ResumedMap:
         function.reader.freeze()
 
     def groups(self, groups: Iterator[Group]) -> Iterator[Group]:
-        """Split groups so that each is new as a whole, or lies in one stored result."""
+        """Split groups so that each is new as a whole, or lies in one stored or prepaid unit."""
         for first, items in groups:
             if self._units.is_lazy:
                 self._neighbours.clear()
                 self._look_up(first, items)
-            results = [self._calls[position].result for position in range(first, first + len(items))]
+            calls = [self._calls[position] for position in range(first, first + len(items))]
             start = 0
-            for _, equal in groupby(results):
+            for _, equal in groupby(calls, lambda call: (call.result, call.prepaid)):
                 end = start + len(list(equal))
                 yield first + start, items[start:end]
                 start = end

@@ -90,3 +90,5 @@ class ResultRecord:
         finished = Finished(calls, self.shape, legend, self._files, checked, StoredResult.of(result))
         run.tables.finish(returned, self.seed, finished)
         run.tally.add(SAVED, len(returned))
+        for call in returned if self.legend.may_draw else ():
+            run.samples.add(call.key)

@@ -13,6 +13,7 @@ from noria.client.files.output import saved_names
 from noria.client.resume.checks import Checks
 from noria.client.resume.outputs import Outputs
 from noria.client.resume.reader import Reader
+from noria.client.resume.samples import Samples
 from noria.client.resume.tables import Finished, KeyedCall, Shape, Tables
 from noria.client.resume.tally import AGAIN, Tally
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -43,6 +44,7 @@ class _Open:
     """A decoded unit, with the values that no call has taken yet."""
 
     finished: Finished
+    may_draw: bool
     result: VerifiedResult
     values: dict[int, Any]
     log: bytes
@@ -52,11 +54,14 @@ class _Open:
 class StoredValues:
     """Decodes each unit once, however this run groups and orders its calls. Thread-safe."""
 
-    def __init__(self, tables: Tables, checks: Checks, outputs: Outputs | None, tally: Tally) -> None:
+    def __init__(
+        self, tables: Tables, checks: Checks, outputs: Outputs | None, tally: Tally, samples: Samples
+    ) -> None:
         self._tables = tables
         self._checks = checks
         self._outputs = outputs
         self._tally = tally
+        self._samples = samples
         self._lock = threading.RLock()
         self._open: OrderedDict[int, _Open] = OrderedDict()
         self._open_bytes = 0
@@ -92,7 +97,9 @@ class StoredValues:
             elif not self._outputs.holds(call.key, finished.files):
                 return self._refuse(DELETED)
             paths = {name: self._outputs.path / saved for name, saved in saved_names(finished.files).items()}
-        self._tally.add_reused(finished.checked.run, is_kept=is_kept)
+        if unit.may_draw:
+            self._samples.add_reused(reader.name, call.key)
+        self._tally.add_reused(is_kept=is_kept)
         return Reused(value, unit.result, unit.log, unit.files, paths)
 
     def clear(self) -> None:
@@ -119,7 +126,7 @@ class StoredValues:
         except MalformedResult:
             return UNKNOWN_CODE
         values = values_of(finished.shape, decoded.value, len(finished.calls))
-        return _Open(finished, result, dict(enumerate(values)), decoded.log, decoded.files)
+        return _Open(finished, legend.may_draw, result, dict(enumerate(values)), decoded.log, decoded.files)
 
     def _pop(self, number: int) -> _Open | None:
         if unit := self._open.pop(number, None):

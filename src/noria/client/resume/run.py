@@ -18,13 +18,14 @@ from noria.client.resume.checks import Checks
 from noria.client.resume.errors import RunChanged
 from noria.client.resume.folder import open_folder
 from noria.client.resume.identity.fingerprint import Fingerprint
+from noria.client.resume.option import Changed
 from noria.client.resume.outputs import Outputs
 from noria.client.resume.reuse import StoredValues
+from noria.client.resume.samples import Samples
 from noria.client.resume.tables import KeyedCall, Row, Tables
 from noria.client.resume.tally import Tally
 from noria.market.requester.verification.policy import VerificationPolicy
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import InvalidOption
 from noria.primitives.hashes import blake3
 
 if TYPE_CHECKING:
@@ -58,30 +59,18 @@ class Run:
 
     Raises
     ------
-    InvalidOption, ResumeError
-        If an option is invalid, or the folder cannot be used.
+    ResumeError
+        If the folder cannot be used.
     """
 
     def __init__(
         self,
-        resume: AnyPath | None,
-        changed: str | None,
+        resume: AnyPath,
+        changed: Changed,
         files: ExecutorFiles,
         streams: RandomStreams,
-        policy: VerificationPolicy | None = None,
+        policy: VerificationPolicy | None,
     ) -> None:
-        if resume is None:
-            raise InvalidOption("changed", 'needs a folder of earlier results, such as resume="sweep"')
-        if not isinstance(resume, str | os.PathLike) or not os.fspath(resume):
-            raise InvalidOption("resume", f'must name a folder, such as "sweep", not {resume!r:.40}')
-        if changed not in (None, "rerun", "keep"):
-            raise InvalidOption("changed", f'must be "rerun" or "keep", not {changed!r:.40}')
-        if files.sends_output:
-            raise InvalidOption(
-                "resume",
-                "would reuse nothing, because files= holds the output folder, which changes with each "
-                "result: name only the inputs in files=",
-            )
         self.changed = changed
         self.folder = open_folder(resume)
         self._unlock = weakref.finalize(self, self.folder.close)
@@ -89,10 +78,11 @@ class Run:
         self._unlock.atexit = False
         self.tables = Tables(self.folder)
         self.checks = Checks(self.folder, policy)
-        self.tally = Tally(os.fspath(resume), self.checks.run)
+        self.tally = Tally(os.fspath(resume))
         weakref.finalize(self, self.tally.say)
         self.outputs = files.output and Outputs(files.output, self.tables, replaces_all=changed == "rerun")
-        self.values = StoredValues(self.tables, self.checks, self.outputs, self.tally)
+        self.samples = Samples(self.folder.id, is_seeded=streams.is_seeded)
+        self.values = StoredValues(self.tables, self.checks, self.outputs, self.tally, self.samples)
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None
         self.open_units: set[object] = set()

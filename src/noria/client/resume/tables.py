@@ -77,6 +77,11 @@ class KeyedCall:
         """The number of the stored result that may serve the call."""
         return None if self.earlier is None else self.earlier.result
 
+    @property
+    def prepaid(self) -> bytes:
+        """The seed of an earlier run's unit that is paid and has not ended; empty if there is none."""
+        return self.earlier.seed if self.earlier is not None and self.earlier.is_paid else b""
+
 
 class Finished(msgspec.Struct, frozen=True, array_like=True):
     """A unit whose calls have returned.

@@ -12,37 +12,32 @@ from typing import Final
 REUSED: Final = "reused {count} from {folder!r}"
 SAVED: Final = "saved {count}"
 KEPT: Final = "{count} came from before a change"
-REPEATED: Final = "an earlier executor of this process already returned {count}"
 AGAIN: Final = "{{count}} ran again because of {}"
 UNSAVED: Final = "{{count}} could not be saved because of {}"
-
-_OWN_RUNS: Final[set[bytes]] = set()
 
 
 class Tally:
     """Counts results by the sentence that reports them. Thread-safe."""
 
-    def __init__(self, folder: str, run: bytes) -> None:
+    def __init__(self, folder: str) -> None:
         self._folder = folder
         self._owner = os.getpid()
         self._lock = threading.Lock()
         self._counts: Counter[str] = Counter()
         self._has_reused = False
-        _OWN_RUNS.add(run)
 
     def add(self, sentence: str, count: int = 1) -> None:
         """Count results."""
         with self._lock:
             self._counts[sentence] += count
 
-    def add_reused(self, run: bytes, *, is_kept: bool) -> None:
-        """Count a result of an earlier `run`. The first is announced, because an executor may stay open."""
+    def add_reused(self, *, is_kept: bool) -> None:
+        """Count a stored result. The first is announced, because an executor may stay open."""
         if not self._has_reused:
             self._has_reused = True
             _say(f"resuming from {self._folder!r}")
         self.add(REUSED)
         self.add(KEPT, is_kept)
-        self.add(REPEATED, run in _OWN_RUNS)
 
     def say(self) -> None:
         """Print the counts since the last time, if there are any."""

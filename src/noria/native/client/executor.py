@@ -17,9 +17,9 @@ from concurrent import futures
 from copy import copy
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar
 
-from noria.client.dispatch.dispatcher import Dispatcher
+from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.views import FOR_ALL_CALLS
 from noria.client.files.executor_files import AnyPath
@@ -31,6 +31,7 @@ from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, amount_of, settings_of
 from noria.client.network_executor import CALLS_AT_ONCE
 from noria.client.progress import console_for
+from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
 from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
@@ -47,6 +48,9 @@ from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.preludes.call_setup import call_setup
 from noria.work.runtimes.memory import total_memory_bytes
+
+if TYPE_CHECKING:
+    from noria.client.resume.run import Run
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -90,6 +94,11 @@ class NativeExecutor(futures.Executor):
     fresh
         Your modules and packages that calls import from their files, like libraries. Of all others, calls get
         a copy as they are at `submit`.
+    resume
+        A folder that keeps finished calls, so that the next run of the script reuses them. See
+        `docs/reference/compute/resume.md`.
+    changed
+        ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     initializer, initargs
         A function and its arguments, which each of a miner's processes calls before its first call.
     env
@@ -126,6 +135,8 @@ class NativeExecutor(futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        resume: AnyPath | None = None,
+        changed: Changed = None,
         trust_results: bool = False,
         fresh: Iterable[str] = (),
         initializer: Callable[..., object] | None = None,
@@ -152,6 +163,7 @@ class NativeExecutor(futures.Executor):
         console = console_for(progress)
         folder = native.files.output
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
+        run = run_of(resume, changed, native.files, native.streams, settings.choice)
         spools = None if folder is None else PrivateFolder()
         job = NativeJobThread(
             settings, lambda: folder is not None and folder.is_full, spools.path if spools else None, patience
@@ -159,7 +171,7 @@ class NativeExecutor(futures.Executor):
         if spools is not None:
             # `NoAgreement` keeps files in there.
             weakref.finalize(job, PrivateFolder.remove, spools)
-        self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE)
+        self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)
         self._prints_logs = logs
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
@@ -179,6 +191,8 @@ class NativeExecutor(futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        resume: AnyPath | None = None,
+        changed: Changed = None,
         trust_results: bool = False,
         fresh: Iterable[str] = (),
         initializer: Callable[..., object] | None = None,
@@ -207,19 +221,28 @@ class NativeExecutor(futures.Executor):
         workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs)
         native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
+        run = run_of(resume, changed, native.files, native.streams)
         job = LocalJob(max_workers, logs=logs)
         self = cls.__new__(cls)
         self._prints_logs = logs
-        self._open(native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers)
+        self._open(
+            native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers, run
+        )
         return self
 
     def _open(
-        self, native: NativeCalls, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int
+        self,
+        native: NativeCalls,
+        job: NativeJobThread | LocalJob,
+        lifetime: JobLifetime,
+        workers: int,
+        run: Run | None,
     ) -> None:
         self._job = job
         self._lifetime = lifetime
+        lifetime.calls.run = run
         self._backend = NativeBackend(native, job, lifetime, workers)
-        self._dispatcher: Dispatcher[NativeFuture[Any]] = Dispatcher(self._backend)
+        self._dispatcher: Dispatcher[NativeFuture[Any]] = dispatcher_for(self._backend)
         finish_at_exit(lifetime)
         shuffle_in_tasks()
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar, cast
 
-from noria.client.resume.errors import ResumeError
+from noria.client.resume.errors import ResumeError, RunChanged
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.tables import KeyedCall
@@ -49,6 +49,7 @@ class ResumedUnit:
         seed = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
         record.seed = os.urandom(len(seed)) if record.problem else seed
         self.attempts = self._attempts(record.seed)
+        self._take_over_prepayments()
         self._withdraw_replaced()
         if (self._is_prepaid or has_checkpoint) and not record.problem:
             run.tables.begin(begun, seed, is_paid=self._is_prepaid)
@@ -105,6 +106,17 @@ class ResumedUnit:
 
     def _attempts(self, seed: bytes) -> AttemptRecord:
         return AttemptRecord(self._run.place(seed), seed)
+
+    def _take_over_prepayments(self) -> None:
+        for call in self._record.calls:
+            if call.prepaid not in (b"", self._record.seed) and self._run.changed != "rerun":
+                raise RunChanged(
+                    f"{self._run.folder.path} has these calls prepaid in other chunks: use the earlier "
+                    'chunksize and items, or pass changed="rerun" to pay for them again'
+                )
+            if call.earlier is not None:
+                # The calls may get further units, if this one shows that they cannot run together.
+                call.earlier = call.earlier._replace(is_paid=False)
 
     def _withdraw_replaced(self) -> None:
         run = self._run

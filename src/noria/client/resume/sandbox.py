@@ -1,0 +1,133 @@
+"""Resuming for `Executor` and `LocalExecutor`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.futures import local_receipt
+from noria.client.network_futures import outcome_of
+from noria.client.resume.identity.sandbox import SandboxIdentities
+from noria.client.resume.legends import Code, Legend
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.tier import Decoded, Encode
+from noria.client.returned_objects import Conclusion
+from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.types import Wei
+from noria.work.capture.pickled import SentCode
+from noria.work.functions import Call, MalformedResult
+from noria.work.preludes import streams
+from noria.work.results.positions import widens_positions
+from noria.work.runtimes import SCIENCE
+from noria.work.units.ids import blob_id
+from noria.work.workers import Outcome, UnitFuture, UnitRecord
+
+
+def saving(
+    record: ResultRecord, unit: UnitFuture[Any], conclude: Callable[[Outcome], Any]
+) -> Callable[[Outcome], Any]:
+    """Let a local unit save its result once `conclude` has accepted it. It must still have its input."""
+    input_id = blob_id(unit.input)
+    folder = None if unit.folder is None else unit.folder.folder.id
+
+    def conclude_and_save(outcome: Outcome) -> Any:
+        value = conclude(outcome)
+        assert unit.record is not None
+        result = VerifiedResult(
+            unit_id=unit.record.unit_id,
+            program=unit.program.id,
+            input_id=input_id,
+            fuel_limit=unit.fuel_limit,
+            status=outcome.status,
+            output=outcome.output,
+            fuel=outcome.fuel,
+            log=outcome.log,
+            replicas=(),
+            own_run=True,
+            cost=Wei(0),
+            seconds=outcome.seconds,
+            folder=folder,
+        )
+        record.save(result, value)
+        return value
+
+    return conclude_and_save
+
+
+class SandboxTier:
+    """The `Tier` of the sandbox. `require` is the `JobInputs.require` of an executor that has a job."""
+
+    name = "sandbox"
+
+    def __init__(self, sandbox: SandboxCalls, require: Callable[[str, str], None] | None = None) -> None:
+        self.identity = SandboxIdentities(sandbox).of
+        self._sandbox = sandbox
+        self._require = require
+
+    def encoder(self, fn: Callable[..., Any]) -> Encode:
+        """Copy a function as an executor's first."""
+        choice = self._sandbox.choice
+        captured = choice.capture(fn)
+
+        def encode(values: Sequence[object], runtime: str) -> Call:
+            call = captured.call(values)
+            if call.runtime == SCIENCE and choice.name is None and self._require is not None:
+                # The script's later calls may rely on the runtime that this one chose when it ran.
+                self._require(captured.name, SCIENCE)
+            return captured.for_science().call(values) if runtime == SCIENCE != call.runtime else call
+
+        return encode
+
+    def code(self, sent: Call) -> Code:
+        """Label classes by their names in the unit, and the code for pickles by its step numbers."""
+        groups = {"class": sent.classes, "table": sent.tables, "function": sent.code.function}
+        return {
+            f"{group} {label}": one
+            for group, members in (*groups.items(), *enumerate(sent.code.arguments))
+            for label, one in members.items()
+        }
+
+    def legend(self, sent: Call) -> Legend:
+        """Return a unit's legend, still without names."""
+        positions = len(sent.code.arguments)
+        may_draw = streams.HOME.encode() in sent.pieces[-1]
+        return Legend({}, sent.runtime, positions, sent.passes_positions, widens_positions(sent), may_draw)
+
+    def decode(self, name: str, sent: Call, legend: Legend, code: Code, result: VerifiedResult) -> Decoded:
+        """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
+        outcome, files = UnitFiles(None if result.folder is None else SCRATCH).split(outcome_of(result))
+        groups: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
+        for label in legend.names:
+            group, _, member = label.partition(" ")
+            if group not in ("class", "table"):
+                if label in code:
+                    groups[group][int(member)] = code[label]
+            elif code.get(label) in (sent.classes if group == "class" else sent.tables).values():
+                groups[group][member] = code[label]
+            elif member.encode() in outcome.output:
+                raise MalformedResult(f"the class {member} is no longer sent")
+        arguments = tuple(groups[str(position)] for position in range(legend.positions))
+        call = replace(
+            sent,
+            classes=groups["class"],
+            tables=groups["table"],
+            code=SentCode(0, groups["function"], arguments),
+            runtime=legend.runtime,
+            has_pickles=True,
+            passes_positions=legend.passes_positions,
+            widens_positions=legend.widens_positions,
+        )
+        return Decoded(Conclusion(self._sandbox.objects, name, name, call)(outcome), result.log, files)
+
+    def receipt(self, name: str, result: VerifiedResult) -> object:
+        """Return the miners' receipts, or a local executor's own."""
+        if self._require is not None:
+            from noria.client.receipt_files import JobReceipt
+
+            return JobReceipt(name, result)
+        output_id = blob_id(result.output)
+        return local_receipt(UnitRecord(result.unit_id, output_id, result.status, result.fuel, 0, b""), 0)
