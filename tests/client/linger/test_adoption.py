@@ -22,8 +22,9 @@ from noria.client.linger.waiting import wait_while_lingering
 from noria.client.stored_jobs.chain import with_chain
 from noria.client.stored_jobs.store import explain_job, job_values
 from noria.client.wallet import Wallet
-from noria.market.messages import Put, Welcome
-from noria.market.requester.assignment.connection import Connection, MinerRefused
+from noria.market.messages import Welcome
+from noria.market.miner.admission import Declined
+from noria.market.miner.storage.uploads import UploadStore
 from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JournalError
@@ -272,27 +273,31 @@ async def test_a_ban_names_the_earlier_programs_and_closes_the_job(world):
     assert world.kind.job.is_closed_on_chain
 
 
-async def test_a_miner_that_old_inputs_have_filled_is_given_up(running, monkeypatch):
+async def test_a_miner_that_old_inputs_have_filled_is_given_up_but_a_busy_one_is_not(running, monkeypatch):
     scripts = running.kind
-    ask = Connection.ask
     results = []
 
     def upload():
-        part = make_part(INPUT + bytes(2048), is_shared=True)
+        part = make_part(INPUT + bytes(2048 + len(results)), is_shared=True)
         scripts.job.add(
             WorkUnit(scripts.program, (part,), FUEL_LIMIT, on_result=results.append, on_error=results.append)
         )
 
-    async def refuse(self, request, *arguments, **options):
-        if isinstance(request, Put):
-            raise MinerRefused("busy", "quota")
-        return await ask(self, request, *arguments, **options)
-
     upload()
     await running.until(lambda: results)
     await scripts.close()
-    monkeypatch.setattr(Connection, "ask", refuse)
+    check = UploadStore._check_quota
+
+    def refuse_once(store, *_):
+        monkeypatch.setattr(UploadStore, "_check_quota", check)
+        store.share_bytes = 6000
+        raise Declined("busy", "the assignment was reactivated during the request: try again")
+
+    monkeypatch.setattr(UploadStore, "_check_quota", refuse_once)
     await scripts.next()
+    upload()
+    await running.until(lambda: len(results) == 2 or running.states() == ["closed"])
+    assert running.view().done == 1
     upload()
     await running.until(lambda: running.states() == ["closed"])
     assert "inputs of earlier programs" in running.view().assignments[0].reason

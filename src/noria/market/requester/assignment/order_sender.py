@@ -51,7 +51,9 @@ class OrderSender:
                 if refusal.name in (NO_ROOM, "busy") and orders.wait_for_folders(replicas[0]):
                     return
                 earlier = orders.channel.earlier
-                if refusal.name == "busy" and earlier is not None and earlier.uploaded_bytes:
+                # Only its words tell a full quota from a passing failure.
+                is_full = refusal.name == "busy" and "this job " in str(refusal)
+                if is_full and earlier is not None and earlier.uploaded_bytes:
                     # No wait frees the part of its quota that earlier programs have used.
                     orders.channel.close(f"it has no room beside the inputs of earlier programs: {refusal}")
                 raise
