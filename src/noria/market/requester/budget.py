@@ -148,7 +148,7 @@ class AssignmentBudget:
         trusted = min(outstanding, window, max(START_UNITS, 2 * self.units))
         if expected_fuel is None:
             # Start small: the miner will report the total that it needs.
-            ahead = min(most, self.cap // UNKNOWN_SHARE)
+            ahead = min(most, (self.cap - self.earlier) // UNKNOWN_SHARE)
         else:
             ahead = int(min(expected_fuel, fuel_limit) * self.price) * trusted
             ahead = ahead * MARGIN_NUMERATOR // MARGIN_DENOMINATOR
