@@ -77,7 +77,10 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--receipt", type=Path, help="write the receipt of one tile")
     options = parser.parse_args(arguments)
     image = Image.new("RGB", (WIDTH, HEIGHT))
-    with Executor(options.budget, node=options.node, sample=SAMPLE, progress=True, title="demo") as executor:
+    # The demo goes on to show payments and the refund, so its job must close.
+    with Executor(
+        options.budget, node=options.node, sample=SAMPLE, progress=True, title="demo", linger=0
+    ) as executor:
         futures = render(executor, image)
     # Save after shutdown, when the batches are approved and the receipt has a path to an on-chain root.
     if options.receipt is not None:
