@@ -17,7 +17,7 @@ from noria.bindings.typed_data import Domain
 from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import FAUCET_WEI, GroupDeclines, NoFaucet, Wallet, faucet
+from noria.client.wallet import FAUCET_WEI, GroupDeclines, NoFaucet, Wallet, WalletError, faucet
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import CONFIDENTIAL_DETAILS
@@ -27,7 +27,7 @@ from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.errors import JobError, NotFunded
 from noria.market.requester.job_config import JobConfig
-from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, slots_to_wait
+from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover, read_cover
 from noria.market.requester.verification.local_execution import PoolExecution
@@ -100,11 +100,18 @@ class Connected:
 
     def job_contract(self, wallet: Wallet) -> JobContract:
         """Return the job contract, bound to the wallet's account."""
+
+        async def fund_again(budget: Wei) -> None:
+            # A reorganisation can revert the faucet's payment, and another program can spend it.
+            with suppress(WalletError, ChainAccessError):
+                await fund(self, wallet, budget)
+
+        sender: Sender = TransactionSender(self.access, wallet.key)
         if isinstance(self.access, TrailingAccess):
             from noria.client.providers.light.sender import LightSender
 
-            return JobContract(self.access, LightSender(self.access, wallet.key), self._until_draw_is_safe)
-        return JobContract(self.access, TransactionSender(self.access, wallet.key), self._until_draw_is_safe)
+            sender = LightSender(self.access, wallet.key)
+        return JobContract(self.access, sender, self._until_draw_is_safe, fund_again)
 
     async def _until_draw_is_safe(self) -> None:
         """Refuse a job that would miss its draw. Before the fork ``wages``, wait out the end of an epoch."""

@@ -127,6 +127,8 @@ class JobContract:
         Sends transactions from the requester's account.
     until_draw_is_safe
         Awaited before opening a job with drawn miners; see `slots_to_wait`.
+    fund
+        Awaited with the budget if the account lacks it just before the opening.
     """
 
     def __init__(
@@ -134,10 +136,12 @@ class JobContract:
         access: ChainAccess,
         sender: Sender,
         until_draw_is_safe: Callable[[], Awaitable[None]] | None = None,
+        fund: Callable[[Wei], Awaitable[None]] | None = None,
     ) -> None:
         self.access = access
         self._sender = sender
         self._until_draw_is_safe = until_draw_is_safe
+        self._fund = fund
 
     @property
     def requester(self) -> Address:
@@ -177,9 +181,10 @@ class JobContract:
         OpeningOverdue
             If the transaction is not included in time. A later block may still include it.
         """
-        balance = await self.balance()
-        if balance < plan.budget:
-            raise self._not_funded(plan, balance)
+        balance = await self._funded_balance(plan)
+        if not plan.named and self._until_draw_is_safe is not None:
+            await self._until_draw_is_safe()
+            balance = await self._funded_balance(plan)
         developer = plan.developer if plan.developer is not None and await self.has_wages() else None
         if plan.named:
             data = open_directed_call(
@@ -195,8 +200,6 @@ class JobContract:
                 developer=developer,
             )
         else:
-            if self._until_draw_is_safe is not None:
-                await self._until_draw_is_safe()
             data = open_call(
                 program_id=plan.program,
                 details_hash=details_hash(plan.details),
@@ -220,6 +223,15 @@ class JobContract:
         except TransactionOverdue as error:
             raise OpeningOverdue(f"{OPENING_MAY_COME} ({error})") from None
         return self._opened(result)
+
+    async def _funded_balance(self, plan: JobPlan) -> Wei:
+        balance = await self.balance()
+        if balance < plan.budget and self._fund is not None:
+            await self._fund(Wei(plan.budget))
+            balance = await self.balance()
+        if balance < plan.budget:
+            raise self._not_funded(plan, balance)
+        return balance
 
     def _not_funded(self, plan: JobPlan, balance: int, queued: int = 0) -> NotFunded:
         waiting = f", of which its waiting transactions need {exact_amount(queued)}" if queued else ""
