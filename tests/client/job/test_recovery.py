@@ -13,8 +13,8 @@ from noria.bindings.market.values import Job, JobState, MarketRules
 from noria.client.job import recovery
 from noria.client.job.recovery import ATTEMPTS, JOBS_MAX, close_orphaned_jobs
 from noria.client.wallet import Wallet
-from noria.market.requester import journal as journal_module
-from noria.market.requester.journal import RECENT_SECONDS, JobJournal
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle import owner
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Wei
 from tests.market.requester.fakes import ROOT, key_of
 from tests.market.requester.jobs import adopt
@@ -265,10 +265,10 @@ async def test_a_job_of_another_container_is_closed_once_it_is_silent(
 ) -> None:
     row = many[0]
     adopt(journal, row)
-    monkeypatch.setattr(journal_module, "_machine", lambda: "another machine")
+    monkeypatch.setattr(owner, "this_machine", lambda: "another machine")
     access: Any = Chain(None)
     assert row not in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}
-    journal._do("update jobs set updated = ? where id = ?", (time.time() - RECENT_SECONDS, row))
+    journal._do("update jobs set updated = ? where id = ?", (time.time() - owner.RECENT_SECONDS, row))
     # Recording the failed attempt must not count as a heartbeat.
     for _ in range(2):
         assert row in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}

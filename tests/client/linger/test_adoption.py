@@ -28,7 +28,7 @@ from noria.market.miner.storage.uploads import UploadStore
 from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JournalError
-from noria.market.requester.lifecycle.job import MISSING_BLOCKS
+from noria.market.requester.lifecycle.tracker import MISSING_BLOCKS
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
 from noria.primitives.keys import PrivateKey

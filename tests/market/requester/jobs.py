@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from typing import cast
 
-from noria.market.requester import journal as journal_module
 from noria.market.requester.budget import first_share
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle import owner
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
@@ -167,5 +167,5 @@ def adopt(journal: JobJournal, job: int) -> None:
     pid = os.getpid()
     journal._do(
         "update jobs set pid = ?, process_start = ?, machine = ? where id = ?",
-        (pid, journal_module._start_of(pid), journal_module._machine(), job),
+        (pid, owner.start_of(pid), owner.this_machine(), job),
     )

@@ -11,11 +11,13 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Final
 
+from noria.market.requester.journal_schema import ADDED_COLUMNS, SCHEMA, missing_columns
+from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification import evidence as stored
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
@@ -31,13 +33,6 @@ LOG_BYTES_MAX: Final = 16 << 10
 """Bytes stored of each unit's log."""
 BUSY_SECONDS: Final = 10.0
 """How long a write waits for another process's lock."""
-RECENT_SECONDS: Final = 900.0
-"""A process that cannot be looked up counts as alive if it updated its job within this time.
-
-A process updates its job every few seconds. The margin allows for clock skew and suspended machines.
-"""
-HOST_NAMESPACE: Final = "pid:[4026531836]"
-"""Linux's fixed name for the host's PID namespace, outside containers."""
 BAN_SECONDS: Final = 7 * 24 * 3600
 """How long a miner stays banned after an invalid claim."""
 LIVE_STATES: Final = ("opening", "assigning", "running", "closing")
@@ -50,63 +45,6 @@ BRANCH_STRIDE: Final = 1 << 16
 therefore holds a *series*: the index, plus this number for each earlier assignment with that index."""
 VERSION: Final = 2
 """Schema version. Added columns and tables do not change it, so that earlier releases can open the file."""
-
-_SCHEMA: Final = """
-create table if not exists jobs (
-    id integer primary key,
-    chain blob not null,
-    number integer,
-    requester blob not null,
-    session_key blob not null,
-    title text not null,
-    node text not null,
-    state text not null,
-    budget text not null,
-    created real not null,
-    updated real not null,
-    pid integer not null,
-    process_start integer not null,
-    wants_close integer not null default 0,
-    view blob,
-    opening_nonce integer,
-    opening_block integer,
-    machine text,
-    lingers_until real,
-    snapshot blob
-);
-create index if not exists jobs_by_number on jobs (chain, number);
-create table if not exists receipts (
-    job integer not null references jobs (id),
-    k integer not null,
-    position integer not null,
-    unit blob not null,
-    receipt blob not null,
-    signature blob not null,
-    nonce blob not null,
-    seal blob,
-    price text not null,
-    milliseconds integer not null,
-    log blob not null,
-    primary key (job, k, position)
-) without rowid;
-create table if not exists bans (
-    chain blob not null,
-    miner blob not null,
-    reason text not null,
-    at real not null,
-    primary key (chain, miner)
-) without rowid;
-"""
-
-
-_ADDED: Final = {
-    "opening_nonce": "integer",
-    "opening_block": "integer",
-    "machine": "text",
-    "lingers_until": "real",
-    "snapshot": "blob",
-}
-"""Columns of `jobs` that files of earlier releases lack."""
 
 
 class JournalError(Error):
@@ -152,7 +90,7 @@ class StoredJob:
         Id of the process that runs the job.
     is_alive
         Whether that process still exists. A process on another machine or in another container cannot be
-        looked up: it counts as alive if it updated the job within `RECENT_SECONDS`.
+        looked up: it counts as alive if it updated the job within `owner.RECENT_SECONDS`.
     wants_close
         Whether another process has asked to close the job.
     view
@@ -263,14 +201,14 @@ class JobJournal:
     def _prepare(self, database: sqlite3.Connection) -> None:
         """Create missing tables and columns."""
         has_evidence = database.execute("pragma table_info(evidence)").fetchall()
-        if self._version(database) == VERSION and has_evidence and not _missing(database):
+        if self._version(database) == VERSION and has_evidence and not missing_columns(database):
             return
         with transaction(database):
             # Check again: another process may have migrated the file meanwhile.
             self._version(database)
-            run_script(database, _SCHEMA + stored.EVIDENCE_SCHEMA)
-            for name in _missing(database):
-                database.execute(f"alter table jobs add column {name} {_ADDED[name]}")
+            run_script(database, SCHEMA + stored.EVIDENCE_SCHEMA)
+            for name in missing_columns(database):
+                database.execute(f"alter table jobs add column {name} {ADDED_COLUMNS[name]}")
             database.execute(f"pragma user_version = {VERSION}")
 
     def _version(self, database: sqlite3.Connection) -> int:
@@ -301,7 +239,7 @@ class JobJournal:
         """Record a job that is about to be opened and return its row id."""
         now = time.time()
         pid = os.getpid()
-        process = (pid, _start_of(pid), _machine())
+        process = (pid, owner.start_of(pid), owner.this_machine())
         cursor = self._do(
             "insert into jobs (chain, requester, session_key, title, node, state, budget, created, updated,"
             " pid, process_start, machine) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -337,7 +275,7 @@ class JobJournal:
         pid = os.getpid()
         self._do(
             "update jobs set pid = ?, process_start = ?, machine = ?, updated = ? where id = ?",
-            (pid, _start_of(pid), _machine(), time.time(), job),
+            (pid, owner.start_of(pid), owner.this_machine(), time.time(), job),
         )
 
     def detach(self, job: int) -> None:
@@ -399,7 +337,7 @@ class JobJournal:
 
     def linger(self, job: int, guard: int, until: float, snapshot: bytes) -> bool:
         """Give a job to the process `guard`; return False if that is dead, or the job is to be closed."""
-        if not (start := _start_of(guard)):
+        if not (start := owner.start_of(guard)):
             return False
         cursor = self._do(
             "update jobs set pid = ?, process_start = ?, lingers_until = ?, snapshot = ?"
@@ -430,14 +368,14 @@ class JobJournal:
                 "update jobs set state = 'closed', process_start = 0, snapshot = null, view = ?"
                 " where id = ? and state = 'running' and process_start and not wants_close"
                 " and lingers_until > ? and machine = ?",
-                (last_view, job, now, _machine()),
+                (last_view, job, now, owner.this_machine()),
             )
             if not ended.rowcount:
                 return None
             return database.execute(
                 f"insert into jobs ({kept}, state, title, node, created, updated, pid, process_start, view)"
                 f" select {kept}, 'running', ?, ?, ?, ?, ?, ?, ? from jobs where id = ?",
-                (title, node, now, now, pid, _start_of(pid), first_view, job),
+                (title, node, now, now, pid, owner.start_of(pid), first_view, job),
             ).lastrowid
 
     # ------------------------------------------------------------ receipts
@@ -529,55 +467,9 @@ _COLUMNS: Final = [each.name for each in fields(StoredJob) if each.name != "is_a
 _SELECT: Final = f"select {', '.join(_COLUMNS)}, process_start, machine from jobs"
 
 
-def _missing(database: sqlite3.Connection) -> list[str]:
-    """Return the names of the columns that the table of jobs lacks."""
-    present = {name for _, name, *_ in database.execute("pragma table_info(jobs)")}
-    return [name for name in _ADDED if name not in present]
-
-
 def _job(row: tuple[Any, ...]) -> StoredJob:
     *columns, process_start, machine = row
     values = dict(zip(_COLUMNS, columns, strict=True))
     values["wants_close"] = bool(values["wants_close"])
-    is_alive = _is_alive(values["pid"], process_start, machine=machine, noted=values["updated"])
+    is_alive = owner.is_alive(values["pid"], process_start, machine=machine, noted=values["updated"])
     return StoredJob(**values, is_alive=is_alive)
-
-
-def _is_alive(pid: int, process_start: int, *, machine: str | None, noted: float) -> bool:
-    if process_start == 0:
-        return False
-    here = _machine()
-    if _start_of(pid) == process_start and machine in (None, here):
-        return True
-    if machine == here or (machine is not None and _is_before_reboot(machine, here)):
-        return False
-    # A process can be looked up only from its own machine and container.
-    return time.time() - noted < RECENT_SECONDS
-
-
-def _is_before_reboot(machine: str, here: str) -> bool:
-    """Return whether a process ran on this host, outside containers, before the last reboot."""
-    is_same_host = machine.partition(" ")[0] == here.partition(" ")[0]
-    return is_same_host and machine.endswith(HOST_NAMESPACE) and here.endswith(HOST_NAMESPACE)
-
-
-def _start_of(pid: int) -> int:
-    """Return a process's start time in clock ticks, or 0 if it is gone. This detects reused PIDs."""
-    try:
-        status = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        return 0 if status[0] == "Z" else int(status[19])
-    except (OSError, ValueError, IndexError):
-        return 0
-
-
-def _machine() -> str:
-    """Identify the host, boot and PID namespace in which this process's id is valid."""
-    boot = namespace = "unknown"
-    with suppress(OSError):
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-        namespace = str(Path("/proc/self/ns/pid").readlink())
-    # A host without a machine id counts as a new host after each boot.
-    host = boot
-    with suppress(OSError):
-        host = Path("/etc/machine-id").read_text().strip() or boot
-    return f"{os.uname().nodename}/{host} {boot} {namespace}"

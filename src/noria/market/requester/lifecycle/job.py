@@ -25,20 +25,16 @@ from noria.market.requester.lifecycle.draw import Draw
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.roster import Roster
+from noria.market.requester.lifecycle.tracker import NODE_RETRY_SECONDS, Tracker
 from noria.market.requester.lifecycle.workload import A, Workload
 from noria.market.requester.status import JobView
 from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks, race
 
 HEAD_SECONDS: Final = 5.0
 """The job reads the chain after each block, and after this time without one."""
-NODE_RETRY_SECONDS: Final = 1.0
-"""Delay before retrying a failed request to the node."""
 RAISE_RETRY_SECONDS: Final = 3.0
 """Delay after a failed attempt to raise a cap."""
-MISSING_BLOCKS: Final = 16
-"""An adopted job waits this long for its reverted opening, which only the nodes can still send again."""
 FLUSH_SECONDS: Final = 4.0
 """Time for the miners to offer their last batches and receive the approvals."""
 HURRIED_FLUSH_SECONDS: Final = 1.0
@@ -73,8 +69,6 @@ class JobLifecycle(Generic[A]):
     ----------
     state, problem
         See `JobView`.
-    head
-        The number of the node's head; 0 until the job is open.
     ended, end_reason
         Whether the job takes no more units, and why.
     is_closed_on_chain
@@ -99,7 +93,6 @@ class JobLifecycle(Generic[A]):
         self.clock = clock
         self.state = "new"
         self.problem = ""
-        self.head = 0
         self.ended = asyncio.Event()
         self.end_reason = ""
         self.is_closed_on_chain = False
@@ -119,9 +112,8 @@ class JobLifecycle(Generic[A]):
         self._workload = workload
         self._notices = notices
         self._draw = Draw(chain, self.tasks)
-        self._opened: OpenedJob | None = None
+        self._tracker = Tracker(chain, config, self.roster)
         self._opening_may_come = False
-        self._highest_head = 0
         self._balance: int | None = None
         self._pending_top_ups = 0
         self._raise_at = 0.0
@@ -132,15 +124,18 @@ class JobLifecycle(Generic[A]):
         self._running = asyncio.Lock()
         self._keep: Callable[[], bool] | None = None
         self._is_over_on_chain = False
-        self._is_adopted = False
         self._inherited_wei = 0
-        self._seen_block = 0
         self._refilling = asyncio.Lock()
 
     @property
     def number(self) -> int:
         """The job's number on chain; 0 until it is open."""
-        return 0 if self._opened is None else self._opened.number
+        return self._tracker.number
+
+    @property
+    def head(self) -> int:
+        """The number of the node's head; 0 until the job is open."""
+        return self._tracker.head
 
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
@@ -158,7 +153,7 @@ class JobLifecycle(Generic[A]):
             spent=str(self.budget.spent),
             spent_earlier=str(self.budget.earlier if self.roster.current else self._inherited_wei),
             is_directed=bool(config.plan.named),
-            opened_block=0 if self._opened is None else self._opened.block,
+            opened_block=0 if self._tracker.opened is None else self._tracker.opened.block,
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
             assignments=tuple(assignment.view() for assignment in self.roster.current),
@@ -237,10 +232,10 @@ class JobLifecycle(Generic[A]):
             raise
 
     async def _open(self) -> None:
-        if self._opened is not None:
+        if self._tracker.opened is not None:
             self.state = "running"
             with suppress(ChainAccessError):  # `_follow_chain` tries again.
-                await self._on_head(self._opened.block)
+                await self._on_head(self._tracker.opened.block)
             return
         self.state = "opening"
         self.writer.begin()
@@ -250,16 +245,16 @@ class JobLifecycle(Generic[A]):
         # However the wait ends, a later block may include the transaction and lock the budget.
         self._opening_may_come = True
         try:
-            self._opened = await self.chain.open(self.config.plan, self.config.session_key.address)
+            self._tracker.opened = await self.chain.open(self.config.plan, self.config.session_key.address)
         except JobError as error:
             self._opening_may_come = isinstance(error, OpeningOverdue)
             raise
-        LOGGER.info("job %s opened in block %s", self.number, self._opened.block)
+        LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
         self.state = "running" if self.config.plan.named else "assigning"
         self.writer.write(self._workload.view, force=True)
         if not self.ended.is_set():
             with suppress(ChainAccessError):  # `_follow_chain` tries again.
-                await self._on_head(self._opened.block)
+                await self._on_head(self._tracker.opened.block)
 
     # ------------------------------------------------------------ parking
 
@@ -293,8 +288,10 @@ class JobLifecycle(Generic[A]):
 
     def parked(self) -> ParkedJob:
         """Return the open job's argument for `adopt`. The caller adds the channels."""
-        assert self._opened is not None
-        return ParkedJob(self.config.session_key.secret, self.number, self._opened.block, self.config.plan)
+        assert self._tracker.opened is not None
+        return ParkedJob(
+            self.config.session_key.secret, self.number, self._tracker.opened.block, self.config.plan
+        )
 
     def adopt(self, parked: ParkedJob) -> None:
         """Let `run` continue a job that no other process runs. `parked.configure` gives the configuration.
@@ -306,10 +303,8 @@ class JobLifecycle(Generic[A]):
         """
         assert parked.session_key == self.config.session_key.secret
         self.writer.take_over()
-        self._opened = OpenedJob(parked.number, parked.block)
+        self._tracker.adopt(OpenedJob(parked.number, parked.block))
         self.roster.adopt(parked.channels)
-        self._is_adopted = True
-        self._seen_block = parked.block
         self._inherited_wei = sum(each.earlier.wei for each in parked.channels if each.earlier is not None)
 
     # ------------------------------------------------------------ following the chain
@@ -324,12 +319,11 @@ class JobLifecycle(Generic[A]):
                 await asyncio.sleep(NODE_RETRY_SECONDS)
 
     async def _on_head(self, number: int) -> None:
-        self.head = number
-        self._highest_head = max(self._highest_head, number)
-        job = await self._find_job()
+        self._tracker.on_head(number)
+        job = await self._tracker.find()
         if job is None:
-            await self._check_funding()
-            self.problem = self._reverted
+            await self._tracker.check_funding()
+            self.problem = self._tracker.reverted
         elif job.state is JobState.OPEN:
             await self._draw.advance(job, number)
             self.problem = self._draw.problem
@@ -345,46 +339,6 @@ class JobLifecycle(Generic[A]):
             self._is_over_on_chain = True
             raise JobClosed(
                 f"job {job.number} is over: its deadline has passed, or another process closed it"
-            )
-
-    @property
-    def _reverted(self) -> str:
-        return f"a reorganisation reverted job {self.number}: it waits for a block again"
-
-    async def _find_job(self) -> Job | None:
-        """Read the job by its session key: a reorganisation can remove it, or give its number to another."""
-        assert self._opened is not None
-        key = self.config.session_key.address
-        job = await self.chain.job(self.number)
-        if job is None or job.session_key != key:
-            found = await self.chain.reopened(self._opened, key)
-            job = None if found is None else await self.chain.job(found.number)
-        if job is None or job.session_key != key:
-            return None
-        if job.number != self.number:
-            LOGGER.warning("job %s is job %s after a reorganisation", self.number, job.number)
-            self.roster.supersede(self.roster.current)
-        self._opened = OpenedJob(job.number, job.opened_block)
-        self._seen_block = self.head
-        return job
-
-    async def _check_funding(self) -> None:
-        """Raise `JobNotOpened` if the reverted opening is unlikely to return."""
-        if (await self.chain.head()).number < self._highest_head:
-            return  # The node is catching up.
-        if self._is_adopted and self.head > self._seen_block + MISSING_BLOCKS:
-            raise JobNotOpened(
-                f"a reorganisation reverted the adopted job {self.number}: run the calls again"
-            )
-        budget = self.config.plan.budget
-        balance = await self.chain.balance()
-        # The balance is also low if a block has included the opening since the first search.
-        if balance < budget and await self._find_job() is None:
-            self.roster.supersede(self.roster.current)
-            raise JobNotOpened(
-                f"a reorganisation reverted job {self.number} and a payment to its account: "
-                f"{checksum_address(self.chain.requester)} has {exact_amount(balance)}, the budget is "
-                f"{exact_amount(budget)}. Nothing is locked, nothing was paid: run it again"
             )
 
     async def _read_assignments(self, job: Job) -> None:
@@ -430,10 +384,10 @@ class JobLifecycle(Generic[A]):
         JobError, ChainAccessError
             If the job is not on chain or the transaction fails.
         """
-        if self._opened is None:
+        if self._tracker.opened is None:
             raise JobNotOpened("the job is not open yet: submit the first call, then try again")
-        if await self._find_job() is None:
-            raise JobNotOpened(self._reverted)
+        if await self._tracker.find() is None:
+            raise JobNotOpened(self._tracker.reverted)
         self._pending_top_ups += 1
         try:
             await self.chain.top_up(self.number, amount)
@@ -446,7 +400,7 @@ class JobLifecycle(Generic[A]):
         if not self._inherited_wei:
             return
         async with self._refilling:
-            job = await self._find_job()
+            job = await self._tracker.find()
             if job is None or job.free >= share + self.budget.free - self.budget.available:
                 return
             # A raise between the two requests makes this too small, never too large.
@@ -499,7 +453,7 @@ class JobLifecycle(Generic[A]):
         """Park or close the job, stop its tasks, and leave any remaining step to job recovery."""
         self.end()
         try:
-            if self._opened is not None:
+            if self._tracker.opened is not None:
                 self.state = "running" if self.will_park else "closing"
                 try:
                     await self._flush()
@@ -539,7 +493,7 @@ class JobLifecycle(Generic[A]):
         seconds = CLOSE_SECONDS + (0 if self._hurry else self.chain.confirmation_wait_seconds)
         try:
             async with asyncio.timeout(seconds):
-                await self._send_closing()
+                await self._tracker.send_closing()
                 self.is_closed_on_chain = True
                 await self._read_closed_job()
         except (JobNotOpened, ChainAccessError, TimeoutError) as error:
@@ -551,26 +505,9 @@ class JobLifecycle(Generic[A]):
                 self.problem = f"the job could not be closed on chain yet: {reason}"
             LOGGER.warning("job %s could not be closed on chain yet: %s", self.number, reason)
 
-    async def _send_closing(self) -> None:
-        job = await self._find_job_patiently()
-        if job is None:
-            raise JobNotOpened(self._reverted)
-        if job.state in (JobState.OPEN, JobState.ASSIGNED):
-            await self.chain.close(job.number)
-
-    async def _find_job_patiently(self) -> Job | None:
-        """Repeat `_find_job` while the node does not answer. The caller limits the time."""
-        while True:
-            try:
-                return await self._find_job()
-            except ChainAccessError as error:
-                if error.is_final:
-                    raise
-                await asyncio.sleep(NODE_RETRY_SECONDS)
-
     async def _read_closed_job(self) -> None:
         """Make the last snapshot agree with the chain."""
-        job = await self._find_job()
+        job = await self._tracker.find()
         if job is not None and job.state is JobState.ENDED:
             self.state = "closed"
             # After a reverted draw, the job ends without miners, and pays nothing.

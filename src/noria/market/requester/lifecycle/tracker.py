@@ -1,0 +1,112 @@
+"""Keep track of an opened job, which a reorganisation can remove or renumber."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any, Final
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.market.values import Job, JobState
+from noria.market.requester.errors import JobNotOpened
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract, OpenedJob
+from noria.market.requester.lifecycle.roster import Roster
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+
+NODE_RETRY_SECONDS: Final = 1.0
+"""Delay before retrying a failed request to the node."""
+MISSING_BLOCKS: Final = 16
+"""An adopted job waits this long for its reverted opening, which only the nodes can still send again."""
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+class Tracker:
+    """Finds a job on the current branch. The arguments are its `JobLifecycle`'s."""
+
+    def __init__(self, chain: JobContract, config: JobConfig, roster: Roster[Any]) -> None:
+        self.opened: OpenedJob | None = None
+        self.head = 0
+        self._chain = chain
+        self._config = config
+        self._roster = roster
+        self._highest_head = 0
+        self._is_adopted = False
+        self._seen_block = 0
+
+    @property
+    def number(self) -> int:
+        """The job's number on chain; 0 until it is open."""
+        return 0 if self.opened is None else self.opened.number
+
+    def adopt(self, opened: OpenedJob) -> None:
+        """Track a job that another process has opened."""
+        self.opened = opened
+        self._is_adopted = True
+        self._seen_block = opened.block
+
+    def on_head(self, number: int) -> None:
+        """Record the node's head."""
+        self.head = number
+        self._highest_head = max(self._highest_head, number)
+
+    @property
+    def reverted(self) -> str:
+        """The message for a job that `find` misses."""
+        return f"a reorganisation reverted job {self.number}: it waits for a block again"
+
+    async def find(self) -> Job | None:
+        """Read the job by its session key: a reorganisation can remove it, or give its number to another."""
+        assert self.opened is not None
+        key = self._config.session_key.address
+        job = await self._chain.job(self.number)
+        if job is None or job.session_key != key:
+            found = await self._chain.reopened(self.opened, key)
+            job = None if found is None else await self._chain.job(found.number)
+        if job is None or job.session_key != key:
+            return None
+        if job.number != self.number:
+            LOGGER.warning("job %s is job %s after a reorganisation", self.number, job.number)
+            self._roster.supersede(self._roster.current)
+        self.opened = OpenedJob(job.number, job.opened_block)
+        self._seen_block = self.head
+        return job
+
+    async def check_funding(self) -> None:
+        """Raise `JobNotOpened` if the reverted opening is unlikely to return."""
+        if (await self._chain.head()).number < self._highest_head:
+            return  # The node is catching up.
+        if self._is_adopted and self.head > self._seen_block + MISSING_BLOCKS:
+            raise JobNotOpened(
+                f"a reorganisation reverted the adopted job {self.number}: run the calls again"
+            )
+        budget = self._config.plan.budget
+        balance = await self._chain.balance()
+        # The balance is also low if a block has included the opening since the first search.
+        if balance < budget and await self.find() is None:
+            self._roster.supersede(self._roster.current)
+            raise JobNotOpened(
+                f"a reorganisation reverted job {self.number} and a payment to its account: "
+                f"{checksum_address(self._chain.requester)} has {exact_amount(balance)}, the budget is "
+                f"{exact_amount(budget)}. Nothing is locked, nothing was paid: run it again"
+            )
+
+    async def send_closing(self) -> None:
+        """Close the job under its present number, unless it is over."""
+        job = await self._find_patiently()
+        if job is None:
+            raise JobNotOpened(self.reverted)
+        if job.state in (JobState.OPEN, JobState.ASSIGNED):
+            await self._chain.close(job.number)
+
+    async def _find_patiently(self) -> Job | None:
+        """Repeat `find` while the node does not answer. The caller limits the time."""
+        while True:
+            try:
+                return await self.find()
+            except ChainAccessError as error:
+                if error.is_final:
+                    raise
+                await asyncio.sleep(NODE_RETRY_SECONDS)
