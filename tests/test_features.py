@@ -9,6 +9,7 @@ import secrets
 import signal
 import subprocess
 import sys
+from contextlib import ExitStack
 from dataclasses import replace
 
 import openai
@@ -22,6 +23,7 @@ from tests.cli.command import file_with, noria
 from tests.cli.enclave.test_network import diagnose
 from tests.cli.market_network import User
 from tests.cli.model.test_serve_model import PATIENT_NORIA
+from tests.client.logs.test_executors import count, endless
 from tests.client.runtime import python_runtime
 from tests.market.processes import has_blocks
 from tests.node.networks import (
@@ -82,6 +84,30 @@ def test_a_job_gives_its_result_and_pays_its_miners(user, tmp_path):
     wait_for("the payment", lambda: paid_wei() > before, SECONDS)
 
 
+def test_a_running_calls_line_reaches_its_future_and_two_terminals_once(user, monkeypatch, capsys):
+    for name, value in user.environment.items():
+        monkeypatch.setenv(name, value)
+    command = [sys.executable, "-m", "noria.cli.main", "job", "logs", "--follow"]
+    line = "[call 0: endless()] größe <b>\\x1b[2J\n"
+    with ExitStack() as stack:
+        executor = Executor("200 NOR", logs=True, fuel_limit=10**12, patience=SECONDS, progress=False)
+        stack.callback(executor.shutdown, stop_running=True)
+        future = executor.submit(endless)
+        wait_for("the line", lambda: future.log, SECONDS)
+        assert future.stop()
+        follower = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+        stack.callback(follower.kill)
+        assert follower.stdout.readline() == line
+        assert executor.submit(count, 9_000).result(SECONDS) == 9_000
+        executor.shutdown()
+        followed = line + follower.stdout.read()
+        assert follower.wait(SECONDS) == 0
+    assert future.log == line.partition("] ")[2]
+    assert followed.endswith("] line 8999\n[call 1: count(9000)] last\n")
+    assert len(set(followed.splitlines())) == followed.count("\n")
+    assert capsys.readouterr().err == followed
+
+
 def test_a_light_client_runs_a_job(user, tmp_path):
     peers = [node.multiaddress for node in user.network.nodes]
     write_folder(tmp_path / "light", ChainSpec.load(user.network.spec), peers)
@@ -117,7 +143,10 @@ def test_a_confidential_job_leaves_no_plaintext_with_its_miner(user, monkeypatch
     wait_for("the enclave", lambda: call(node, "noria_market")["enclave"]["registeredUntil"], SECONDS)
     rule = EnclaveRule(simulated=True, miners=[node.address])
     with Executor(confidential=rule, sample=0, patience=SECONDS, progress=False) as executor:
-        assert executor.submit(diagnose, secret, copies=2).result(SECONDS) == 2 * secret
+        future = executor.submit(diagnose, secret, copies=2)
+        assert future.live_log is None
+        assert future.result(SECONDS) == 2 * secret
+    assert "has no live logs" in noria("job", "logs", "--follow", environment=user.environment).stderr
     stored = [user.network.log(node), *user.network.node_folder(node).rglob("journal.sqlite*")]
     assert len(stored) > 1
     assert [path for path in stored if secret.encode() in path.read_bytes()] == []

@@ -36,6 +36,7 @@ from noria.work.units.ids import ProgramId, UnitId, blob_id, unit_id
 from noria.work.workers import MachineFailure, ProgramSource, WorkerPool
 
 if TYPE_CHECKING:
+    from noria.client.logs.publisher import LogPublisher
     from noria.client.network_futures import NetworkFuture
 
 IN_FLIGHT_BYTES: Final = 256 << 20
@@ -92,7 +93,12 @@ class ScriptMap:
 
 
 def run_map(
-    request: ScriptMap, folder: UnitFolder, limits: UnitLimits, workers: int = 0, reporter: Reporter = QUIET
+    request: ScriptMap,
+    folder: UnitFolder,
+    limits: UnitLimits,
+    workers: int = 0,
+    reporter: Reporter = QUIET,
+    logs: LogPublisher | None = None,
 ) -> MapCounts:
     """Run a map on this machine. By default it has one worker for each core.
 
@@ -115,7 +121,7 @@ def run_map(
     @contextmanager
     def local_runner() -> Iterator[LocalRunner]:
         with WorkerPool(count, cache=compiled_folder(), wall_seconds=limits.seconds) as pool:
-            yield LocalRunner(pool, runtime, folder, limits, IN_FLIGHT_PER_WORKER * count)
+            yield LocalRunner(pool, runtime, folder, limits, IN_FLIGHT_PER_WORKER * count, logs)
 
     return map_lines(request, called, local_runner(), reporter)
 
@@ -171,6 +177,8 @@ class LocalRunner(MapRunner):
         Fuel and time limits per call.
     in_flight_max
         Most calls queued or running at once.
+    logs
+        Gets what the calls print, while they run.
     """
 
     def __init__(
@@ -180,7 +188,9 @@ class LocalRunner(MapRunner):
         folder: UnitFolder,
         limits: UnitLimits,
         in_flight_max: int,
+        logs: LogPublisher | None = None,
     ) -> None:
+        self._logs = logs
         self._pool = pool
         self._runtime = runtime
         self.folder = folder
@@ -195,6 +205,8 @@ class LocalRunner(MapRunner):
         """Queue the unit."""
         future = unit_of(self._runtime, archive, self.fuel, self.folder)
         self._unit_ids[future] = self.unit_id(archive)
+        if self._logs is not None:
+            future.watch(self._logs.open(label))
         return self._pool.put(future)
 
     def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:

@@ -125,6 +125,7 @@ def _connect(job: BatchJob, command: Command) -> NativeExecutor:
         "checkpoint": command.checkpoint,
         "output": command.output_dir,
         "progress": False,
+        "logs": job.options.get("logs", False),
     }
     if command.is_local:
         return NativeExecutor.local(**of_calls)

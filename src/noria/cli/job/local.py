@@ -17,6 +17,7 @@ from noria.cli.run.program import run_program
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
+from noria.client.logs.publisher import LogPublisher
 from noria.client.random_streams import RandomStreams, TooFewStreams
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.text import one_line
@@ -43,27 +44,30 @@ def run_here(
     """Run a script or a program in this machine's sandbox."""
     warnings.showwarning = show_warning
     limits = UnitLimits(options.get("fuel_limit") or FUEL_MAX, WALL_SECONDS, options.get("seed"))
+    logs = LogPublisher(True) if options.get("logs") else None
     script = None if for_programs else files.path
     with file_errors():
         folder = UnitFolder(
             files.names or (), files.output_dir, files.output, None, script, reporter=TERMINAL
         )
         if for_programs:
-            _run_inputs(files, folder, limits, as_json=as_json)
+            _run_inputs(files, folder, limits, logs, as_json=as_json)
         else:
             results = files.output or print_record
             request = ScriptMap(files.path, files.map_file, results, files.function, input_format)
-            run_map(request, folder, limits, reporter=TERMINAL)
+            run_map(request, folder, limits, reporter=TERMINAL, logs=logs)
 
 
-def _run_inputs(files: Files, folder: UnitFolder, limits: UnitLimits, *, as_json: bool) -> None:
+def _run_inputs(
+    files: Files, folder: UnitFolder, limits: UnitLimits, logs: LogPublisher | None, *, as_json: bool
+) -> None:
     tasks = plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names))
     streams = RandomStreams(limits.seed)
     failed = 0
     for task in tasks:
         try:
             with bad_argument(TooFewStreams, prefix="--fuel: "):
-                run_program(files.path, task, folder, limits, as_json=as_json, streams=streams)
+                run_program(files.path, task, folder, limits, as_json=as_json, streams=streams, logs=logs)
         except UnitNotOk as error:
             if len(tasks) == 1:
                 raise

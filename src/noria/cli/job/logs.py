@@ -9,8 +9,11 @@ import typer
 from noria.cli.job.options import JobArgument
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import Output, note
+from noria.client.logs.following import follow_entries
+from noria.client.logs.publisher import labelled
+from noria.client.logs.store import LogEntry, read_entries
 from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
-from noria.client.stored_jobs.store import find_job, is_adopted, job_values, opened_journal
+from noria.client.stored_jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
 from noria.market.requester.journal import StoredReceipt
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
@@ -24,18 +27,61 @@ UnitOption = Annotated[
 ]
 
 
-@command(app, "logs", examples=["noria job logs", "noria job logs 12 --unit 5655aa8a"])
-def logs(number: JobArgument = None, unit: UnitOption = None, json_output: JsonOption = False) -> None:
-    """Print the beginning of each unit's log. The logs of a confidential job are not stored."""
+@command(
+    app, "logs", examples=["noria job logs", "noria job logs --follow", "noria job logs 12 --unit 5655aa8a"]
+)
+def logs(
+    number: JobArgument = None,
+    unit: UnitOption = None,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Print the latest lines, and new ones until the job ends.")
+    ] = False,
+    json_output: JsonOption = False,
+) -> None:
+    """Print the beginning of each finished unit's log. The logs of a confidential job are not stored."""
+    from noria.native.client.reports import without_reports
+
+    if follow and _follow(number, _prefix(unit), as_json=json_output):
+        return
     found, is_confidential = _receipts(number, unit)
-    by_unit = unit_logs(found)
+    by_unit = unit_logs(found, without_reports)
     for unit_id, log in by_unit.items():
         text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in printable(log).splitlines())
         Output(text, {"unit": unit_id.hex(), "log": log}).print(as_json=json_output)
     if is_confidential:
         note("the logs of a confidential job are not stored: see its results, or future.log")
+    elif unit is None and _printing_units(number) - {receipt.unit for receipt in found}:
+        note("units without a result have printed lines: add --follow to see them")
     elif not by_unit:
         note("no log output")
+
+
+def _follow(number: int | None, prefix: str, *, as_json: bool) -> bool:
+    """Print a job's lines until it ends, and return whether it had any."""
+    has_lines = False
+    with opened_journal() as journal:
+        stored = find_job(journal, number)
+        if job_values(stored)["confidential"]:
+            raise BadArgument("a confidential job has no live logs: see its results, or future.log")
+        for entry in follow_entries(journal, stored.id):
+            if entry.unit.hex().startswith(prefix) or not entry.unit:
+                has_lines = has_lines or bool(entry.unit)
+                _entry_output(entry).print(as_json=as_json)
+        if detached_words(find_job(journal, stored.number)):
+            note("the job is detached: lines arrive only while a program waits for its results")
+    return has_lines
+
+
+def _entry_output(entry: LogEntry) -> Output:
+    values = {"unit": entry.unit.hex() or None, "label": entry.label, "log": f"{entry.text}\n"}
+    return Output(labelled(entry.label, entry.text.split("\n")), values)
+
+
+def _printing_units(number: int | None) -> set[bytes]:
+    with opened_journal() as journal:
+        return {
+            entry.unit for entry in read_entries(journal.path, find_job(journal, number).id) if entry.unit
+        }
 
 
 @command(app, "receipts", examples=["noria job receipts", "noria job receipts 12 --json"])
@@ -54,11 +100,16 @@ def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: J
         Output(text, row).print(as_json=json_output)
 
 
-def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
-    """Return a job's receipts and whether it is confidential. Print a notice about its tier."""
+def _prefix(unit: str | None) -> str:
     prefix = "" if unit is None else unit.removeprefix("0x").lower()
     if not all(letter in "0123456789abcdef" for letter in prefix):
         raise BadArgument(f"--unit must be a prefix of hexadecimal digits, not {unit!r:.80}")
+    return prefix
+
+
+def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
+    """Return a job's receipts and whether it is confidential. Print a notice about its tier."""
+    prefix = _prefix(unit)
     with opened_journal() as journal:
         stored = find_job(journal, number)
         rows = (

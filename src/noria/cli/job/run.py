@@ -67,6 +67,9 @@ def run(
     local: Annotated[
         bool, typer.Option("--local", help="Run on this machine, free of charge and without a network.")
     ] = False,
+    logs: Annotated[
+        bool, typer.Option("--logs", help="Show the calls' logs on standard error while they run.")
+    ] = False,
     native: CallOptions,
 ) -> None:
     """Run a Python script or a WebAssembly program on miners.
@@ -103,7 +106,7 @@ def run(
     if budget is None:
         budget = NATIVE_BUDGET if native.native else BUDGET
     wei = amount_option(budget, "--budget")
-    options = terms.options(seed=seed, private=private)
+    options = terms.options(seed=seed, private=private, logs=logs)
     input_format = formats.parse(files.map_file)
     if native.native:
         from noria.cli.native.running import run_command

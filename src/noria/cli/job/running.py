@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import warnings
+from functools import partial
 from typing import Any
 
 from noria.batch.folder import UnitFolder, file_errors
@@ -94,7 +95,7 @@ def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json:
     request = ProgramMap(
         files.path,
         plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names)),
-        on_result=_print_report if as_json else _print_ending,
+        on_result=_print_report if as_json else partial(_print_ending, with_log=not job.options.get("logs")),
         on_output=None if as_json else print_output,
         results=files.output_dir or files.output,
         receipts=files.receipts,
@@ -103,9 +104,10 @@ def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json:
     run_inputs(job, request, folder)
 
 
-def _print_ending(result: ProgramResult) -> None:
+def _print_ending(result: ProgramResult, *, with_log: bool) -> None:
     future = result.future
-    show_log(future.log.encode())
+    if with_log:
+        show_log(future.log.encode())
     ending = unit_summary(result.status, future.fuel, future.seconds)
     TERMINAL.note(one_line(f"{result.task.name}: {ending}, {len(future.receipt.miners)} miners"))
 

@@ -83,7 +83,7 @@ class Terms:
     ] = None
     node: NodeOption = None
 
-    def options(self, *, seed: int | None, private: bool) -> JobOptions:
+    def options(self, *, seed: int | None, private: bool, logs: bool = False) -> JobOptions:
         """Return the executor's options, or raise `BadArgument`."""
         if self.confidence is not None and self.replicas is not None:
             raise BadArgument("--confidence sets the number of replicas: remove --replicas")
@@ -98,6 +98,7 @@ class Terms:
             "deadline": self.deadline,
             "fuel_limit": None if self.fuel is None else parse_fuel(self.fuel),
             "seed": seed,
+            "logs": logs,
             "public": False if private else None,
             "confidential": rule_option(self.confidential, "--confidential"),
         }

@@ -7,6 +7,7 @@ import sys
 import termios
 import warnings
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from noria.batch.native.lines import Line, plan_lines
@@ -67,7 +68,8 @@ def run_command(
         elif is_local or not calls.due:
             note(f"{calls}; nothing was spent, and the results are not verified")
 
-    run_lines(job, command, _print_report if as_json else _print_ending, summarise)
+    print_ending = partial(_print_ending, with_log=not options.get("logs"))
+    run_lines(job, command, _print_report if as_json else print_ending, summarise)
 
 
 def _print_report(line: Line, ending: Ending) -> None:
@@ -76,11 +78,12 @@ def _print_report(line: Line, ending: Ending) -> None:
     print_record({"line": line.number, "input": line.text, **result, **details})
 
 
-def _print_ending(line: Line, ending: Ending) -> None:
+def _print_ending(line: Line, ending: Ending, *, with_log: bool = True) -> None:
     if ending.error is None:
         stdout = ending.stdout
         print_output(stdout.decode(errors="backslashreplace").encode() if sys.stdout.isatty() else stdout)
-        show_log(ending.log.encode())
+        if with_log:
+            show_log(ending.log.encode())
 
 
 def _has_unread_input() -> bool:

@@ -10,6 +10,7 @@ from noria.batch.program import program_unit, unit_report
 from noria.batch.tasks import ProgramTask
 from noria.batch.units import UnitLimits, require_ok, run_unit
 from noria.cli.run.display import TERMINAL, print_record, show_log, summary, writer
+from noria.client.logs.publisher import LogPublisher
 from noria.client.random_streams import RandomStreams
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Status
@@ -23,8 +24,9 @@ def run_program(
     *,
     as_json: bool,
     streams: RandomStreams | None = None,
+    logs: LogPublisher | None = None,
 ) -> None:
-    """Run a program once and write its output.
+    """Run a program once and write its output. With `logs`, its log appears while it runs.
 
     Raises
     ------
@@ -34,6 +36,8 @@ def run_program(
         If the program could not run.
     """
     future = program_unit(path, task.input, folder, limits, streams)
+    if logs is not None:
+        future.watch(logs.open(task.name))
     output = task.output
     with writer(output) as write:
         run_unit(path.name, lambda pool: pool.put(future), limits.seconds, TERMINAL)
@@ -44,7 +48,8 @@ def run_program(
         files = {"files": sorted(future.files)} if future.files else {}
         print_record(unit_report(future, outcome, with_output=output is None) | files)
     else:
-        show_log(marked(outcome.log))
+        if logs is None:
+            show_log(marked(outcome.log))
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
     folder.save(future.files, future.receipt.unit_id, task.files)
     require_ok(path.name, outcome.status)

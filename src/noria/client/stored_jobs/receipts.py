@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from noria.client.logs.lines import Clean
 from noria.market.requester.journal import StoredReceipt
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
@@ -13,12 +14,12 @@ from noria.primitives.types import Signature
 from noria.work.units.receipts import ReceiptError, decode_receipt
 
 
-def unit_logs(receipts: Iterable[StoredReceipt]) -> dict[bytes, str]:
+def unit_logs(receipts: Iterable[StoredReceipt], clean: Clean = bytes) -> dict[bytes, str]:
     """Return the beginning of each log by unit id. All replicas of a unit have the same log."""
     logs: dict[bytes, str] = {}
     for receipt in receipts:
-        if receipt.log and receipt.unit not in logs:
-            logs[receipt.unit] = receipt.log.decode(errors="replace")
+        if receipt.unit not in logs and (log := clean(receipt.log)):
+            logs[receipt.unit] = log.decode(errors="replace")
     return logs
 
 

@@ -20,11 +20,13 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import JobOnChain, chain_values
 from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
+from noria.client.logs.following import last_lines
 from noria.client.stored_jobs import store as job_store
 from noria.client.stored_jobs.chain import read_on_chain, with_chain
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
+from noria.native.client.reports import without_reports
 from noria.operate.web.images import NoImage, read_image
 from noria.operate.web.upstream import Visitor
 from noria.primitives.addresses import checksum_address
@@ -144,7 +146,15 @@ async def results(
 async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
     """Return the beginning of a unit's log, followed by its traceback if it raised."""
     found = await _read_units(job, lambda listing: listing.log(key))
-    return None if found is None else found.decode(errors="replace")
+    return None if found is None else without_reports(found).decode(errors="replace")
+
+
+@registry.method("jobs_lines", an_object("Lines"))
+async def lines(visitor: Visitor, job: CountArg, count: CountArg = 30) -> dict[str, Any]:
+    """Return up to 200 of the latest lines that a job's calls have printed, also those that still run."""
+    count = page_size(count, ROWS_MAX)
+    found = await _read(lambda journal: last_lines(journal, min(job, _NO_ROW), count)) or []
+    return {"lines": [{"label": label, "text": text} for label, text in found]}
 
 
 @registry.method("jobs_output", nullable(an_object("Output")))

@@ -1,0 +1,46 @@
+"""Read a job's lines while another process runs it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from noria.client.logs.lines import MISSING
+from noria.client.logs.store import LogEntry, read_entries
+from noria.client.stored_jobs.store import FINAL_STATES
+from noria.market.requester.journal import JobJournal
+
+POLL_SECONDS: Final = 0.2
+
+
+def follow_entries(journal: JobJournal, row: int) -> Iterator[LogEntry]:
+    """Yield a job's stored entries, and new ones until its program has left it. A gap gets an entry too."""
+    position = 0
+    while True:
+        is_last = not _is_attended(journal, row)
+        for entry in read_entries(journal.path, row, position):
+            if entry.start > position:
+                yield LogEntry(position, entry.start, b"", "noria", MISSING.decode().strip())
+            yield entry
+            position = entry.stop
+        if is_last:
+            return
+        time.sleep(POLL_SECONDS)
+
+
+def last_lines(journal: JobJournal, row: int, count: int) -> list[tuple[str, str]]:
+    """Return the label and the text of a job's latest lines."""
+    lines: list[tuple[str, str]] = []
+    for entry in reversed(read_entries(journal.path, row)):
+        lines[:0] = [(entry.label, line) for line in entry.text.split("\n")]
+        if len(lines) >= count:
+            break
+    return lines[-count:]
+
+
+def _is_attended(journal: JobJournal, row: int) -> bool:
+    return any(
+        job.id == row and job.is_alive and not job.is_lingering and job.state not in FINAL_STATES
+        for job in journal.jobs(limit=1, before=row + 1)
+    )

@@ -1,0 +1,230 @@
+"""However a log is cut, replicated, repeated or forged, its lines are whole, single and harmless."""
+
+import asyncio
+import io
+import threading
+from contextlib import redirect_stderr
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from noria.client.logs.call_log import AGAIN, BEHIND
+from noria.client.logs.lines import LINE_BYTES_MAX, MISSING, Lines
+from noria.client.logs.publisher import LogPublisher
+from noria.market.messages import LogPiece, MalformedWorkMessage, Tailed
+from noria.market.requester.assignment import log_poller
+from noria.market.requester.assignment.connection import MinerRefused, NotReachable
+from noria.native.client.reports import without_reports
+from noria.work.units.logs import LogBuffer
+
+UNIT = b"unit"
+LONG = b"".join(b"line %d\n" % number for number in range(20_000))
+
+
+def new_log():
+    return LogPublisher(False, clean=without_reports).open("f()")
+
+
+def all_lines(log):
+    log.close()
+    return log.take_lines()
+
+
+def line_of(note):
+    return note.decode().strip()
+
+
+@given(
+    st.lists(st.text("aß€𝄞<& ", max_size=6), min_size=1),
+    st.lists(st.tuples(st.sampled_from("AB"), st.integers(0, 9))),
+)
+def test_replicas_and_the_result_give_each_line_once(lines, steps):
+    whole = "".join(f"{line}\n" for line in lines).encode()
+    log = new_log()
+    shown = []
+    positions = dict.fromkeys("AB", 0)
+    for source, size in steps:
+        data = whole[positions[source] :][:size]
+        log.feed(UNIT, source, positions[source], data)
+        positions[source] += len(data)
+        shown += log.take_lines()
+        assert whole.decode().startswith(log.text)
+    log.end_attempt(UNIT, whole)
+    assert shown + all_lines(log) == lines
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from([b"u", b"v"]),
+            st.sampled_from("AB"),
+            st.integers(0, 20) | st.just(2**53),
+            st.binary() | st.text("\r\n\x1b\x9b\u202e\u2028a").map(str.encode),
+        )
+    ),
+    st.binary(),
+)
+def test_any_pieces_become_printable_lines(pieces, last):
+    log = new_log()
+    shown = []
+    for piece in pieces:
+        log.feed(*piece)
+        shown += log.take_lines()
+    log.end_attempt(b"u", last)
+    assert "".join([*shown, *all_lines(log), *log.text.split("\n")]).replace("\t", "").isprintable()
+
+
+@given(st.sets(st.integers(0, 110)))
+def test_no_cut_reveals_a_report(cuts):
+    whole = b'a\n\nnoria: last call of the unit: 1 2\nb\n\nnoria: missed []\n\nnoria: looked for ["x"]\n'
+    log = new_log()
+    shown = []
+    for start, stop in pairwise(sorted({0, *cuts, 111})):
+        log.feed(UNIT, "A", start, whole[start:stop])
+        shown += log.take_lines()
+    assert list(filter(None, shown + all_lines(log))) == ["a", "b"]
+    assert log.text == "a\nb\n"
+
+
+def test_a_gap_is_marked_and_joins_no_lines():
+    log = new_log()
+    log.feed(UNIT, "A", 0, b"one\nloss 0.1")
+    log.feed(UNIT, "A", 500, b"99\nlater\n")
+    assert all_lines(log) == ["one", "loss 0.1...", line_of(MISSING), "later"]
+
+
+def test_another_miner_continues_after_a_lost_one():
+    log = new_log()
+    log.feed(UNIT, "A", 0, b"one\nat 10:00\n")
+    log.feed(UNIT, "B", 0, b"not shown\n")
+    log.release("A")
+    log.feed(UNIT, "C", 0, b"one\n")
+    log.feed(UNIT, "C", 4, b"at 11:00\n")
+    assert all_lines(log) == ["one", "at 10:00", line_of(BEHIND), line_of(AGAIN), "at 11:00"]
+
+
+def test_a_progress_bar_gives_a_line_now_and_then():
+    clock = SimpleNamespace(now=0)
+    lines = Lines(bytes, lambda: clock.now)
+    assert lines.split(b"dos\r\n\r1%\r2%") == ["dos", "2%"]
+    assert (lines.split(b"\r3%" * 50_000), lines.has_bar_waiting) == ([], True)
+    clock.now = 5
+    assert lines.split(b"") == ["3%"]
+    assert lines.split(b"\ndone\n") == ["done"]
+
+
+def test_an_endless_line_is_broken_between_characters():
+    lines = Lines(bytes)
+    data = ("€" * LINE_BYTES_MAX).encode()
+    assert lines.split(data[:-1]) == ["€" * (LINE_BYTES_MAX - 1)]
+    assert lines.split(data[-1:]) + lines.end() == ["€"]
+
+
+def test_a_blocked_terminal_delays_no_source_and_costs_only_lines():
+    is_blocked = threading.Event()
+    may_write = threading.Event()
+
+    class Terminal(io.StringIO):
+        def write(self, text):
+            is_blocked.set()
+            assert may_write.wait(60)
+            return super().write(text)
+
+    log = LogPublisher(True).open("item 0")
+    with redirect_stderr(Terminal()) as terminal:
+        log.feed(UNIT, "A", 0, b"first\n")
+        assert is_blocked.wait(60)
+        for turn in range(50):
+            log.feed(UNIT, "A", 6 + turn * len(LONG), LONG)
+        may_write.set()
+        log.close()
+    lines = terminal.getvalue().replace("[item 0] ", "").splitlines()
+    assert (lines[:2], lines[-1]) == (["first", line_of(MISSING)], "line 19999")
+    assert len(lines) < 20_000
+
+
+class Miner:
+    """The connection to a miner that runs one unit, with its poller."""
+
+    is_relayed = False
+
+    def __init__(self, log, error=None):
+        self.error = error
+        self.buffer = LogBuffer()
+        self.positions = []
+        self.rounds = 0
+        self.unit = SimpleNamespace(unit_id=UNIT, log=log)
+        self.poller = log_poller.LogPoller(SimpleNamespace(job=1, index=0), self, self.running)
+
+    def running(self):
+        self.rounds += 1
+        return {1: self.unit}
+
+    async def ask(self, request, kind, timeout_seconds):
+        self.positions.append(request.positions[0].offset)
+        if self.error:
+            raise self.error
+        return Tailed([LogPiece(1, *self.buffer.read(self.positions[-1])), LogPiece(9, 0, b"unasked\n")])
+
+    async def polled(self):
+        rounds = self.rounds
+        while self.rounds < rounds + 6:
+            await asyncio.sleep(0)
+
+
+@pytest.fixture
+async def start(monkeypatch):
+    monkeypatch.setattr(log_poller, "POLL_SECONDS", 0)
+    monkeypatch.setattr(log_poller, "SPARING_BYTES_PER_SECOND", float("inf"))
+    tasks = []
+
+    def started(*arguments):
+        miner = Miner(*arguments)
+        tasks.append(asyncio.create_task(miner.poller.run()))
+        return miner
+
+    yield started
+    for task in tasks:
+        assert task.cancel()
+
+
+async def test_replicas_are_asked_alike_and_the_end_of_a_long_log_arrives(start):
+    log = new_log()
+    miners = [start(log), start(log)]
+    for miner in miners:
+        miner.buffer.write(0, LONG[:14])
+    await miners[0].polled()
+    for miner in miners:
+        miner.buffer.write(0, LONG)
+        await miner.poller.finish([SimpleNamespace(number=1, log=LONG[:65_536])])
+    assert miners[0].positions == miners[1].positions
+    log.end_attempt(UNIT, LONG[:65_536])
+    lines = all_lines(log)
+    assert (lines[:3], lines[-1]) == (["line 0", "line 1", line_of(MISSING)], "line 19999")
+    assert len(set(lines)) == len(lines)
+
+
+@pytest.mark.parametrize(
+    ("error", "is_final"),
+    [
+        (MinerRefused("malformed", ""), True),
+        (MinerRefused("not-member", ""), True),
+        (MinerRefused("busy", ""), False),
+        (NotReachable(), False),
+        (MalformedWorkMessage(), False),
+    ],
+)
+async def test_without_an_answer_the_log_comes_with_the_result(start, capsys, error, is_final):
+    publisher = LogPublisher(True)
+    log = publisher.open("item 0")
+    miner = start(log, error)
+    await miner.polled()
+    assert (len(miner.positions) == 1) == is_final
+    log.end_attempt(UNIT, b"late\n")
+    log.close()
+    publisher.flush()
+    printed = capsys.readouterr().err
+    assert (printed.count("[item 0] late\n"), printed.count("only with their results")) == (1, is_final)
