@@ -1,6 +1,6 @@
 """Time and peak memory of a script whose calls have all finished before, compared with `joblib.Memory`.
 
-    python -m benchmarks.compute.resume [--calls 100000] [--chunksize 1000] [--rounds 3]
+    python -m benchmarks.compute.resume [--quick] [--record] [--chunksize 1000]
 
 Each figure is the median for a whole process, with its imports. A tenth of the calls shows whether the time
 is linear. With ``--chunksize 1`` each call has a stored unit of its own, and filling the folder takes long.
@@ -14,8 +14,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+
+from benchmarks.report import Table, publish
 
 SCRIPT: Final = """
 import resource
@@ -47,7 +50,7 @@ def run(folder: Path) -> tuple[float, float]:
     return time.perf_counter() - begin, float(megabytes)
 
 
-def measure(calls: int, chunksize: int, rounds: int) -> None:
+def measure(calls: int, chunksize: int, rounds: int) -> Iterator[tuple[str, ...]]:
     with tempfile.TemporaryDirectory() as temporary:
         folders = {name: Path(temporary, name) for name in BODIES}
         for name, folder in folders.items():
@@ -59,18 +62,20 @@ def measure(calls: int, chunksize: int, rounds: int) -> None:
     for name in BODIES:
         seconds = statistics.median(each[name][0] for each in samples)
         megabytes = statistics.median(each[name][1] for each in samples)
-        print(f"| {name} | {calls:,} | {seconds:.2f} s | {megabytes:.0f} MB |", flush=True)
+        yield name, f"{calls:,}", f"{seconds:.2f} s", f"{megabytes:.0f} MB"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--calls", type=int, default=100_000)
+    parser.add_argument("--quick", action="store_true", help="run fewer calls")
     parser.add_argument("--chunksize", type=int, default=1000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--record", action="store_true", help="write the results to docs/benchmarks")
     options = parser.parse_args()
-    print("| Second run | Calls | Time | Peak memory |\n|---|---:|---:|---:|")
-    for calls in (options.calls // 10, options.calls):
-        measure(calls, options.chunksize, options.rounds)
+    most = 5_000 if options.quick else 100_000
+    rounds = 1 if options.quick else 3
+    rows = [row for calls in (most // 10, most) for row in measure(calls, options.chunksize, rounds)]
+    table = Table("A script whose calls have all finished", ("", "calls", "time", "peak memory"), rows)
+    publish("resume", [table], [f"A stored unit has {options.chunksize:,} calls."], record=options.record)
 
 
 if __name__ == "__main__":

@@ -44,6 +44,7 @@ class NetworkBackend:
         self.calls = job.calls
         self.inputs = JobInputs(job.thread, sandbox.choice, sandbox.objects)
         self._job = job
+        self._tier: Tier | None = None
         self.fuel_limit = job.thread.settings.fuel_limit
 
     def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:
@@ -61,7 +62,9 @@ class NetworkBackend:
         """Return what ``resume`` needs to know of this backend's calls."""
         from noria.client.resume.sandbox import SandboxTier
 
-        return SandboxTier(self.sandbox, self.inputs.require)
+        # Views share it, because fingerprints must not depend on the runtime that a call has chosen since.
+        self._tier = self._tier or SandboxTier(self.sandbox, self.inputs.require)
+        return self._tier
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
