@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
+from noria.client.logs.store import LogWriter
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.journal_writer import RECEIPTS_WAITING_MAX, JournalWriter
 from noria.market.requester.status import JobView
@@ -83,3 +84,6 @@ def waiting_job(path: Path, done: int) -> None:
             milliseconds=5,
         )
         journal.add_evidence(writer.row, wrong)
+        lines = LogWriter(lambda: (path, writer.row))
+        lines.add(last.unit_id, HOSTILE, f"epoch 1\n{HOSTILE}")
+        lines.flush()

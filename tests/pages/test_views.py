@@ -205,13 +205,15 @@ def check_a_waiting_job(tab, scene):
     assert "raise max_price" in tab.text(".part")
     assert tab.facts()["Title"] == DEFUSED
     tab.sees("a run on this machine contradicts")
+    tab.sees(f"[{DEFUSED}] epoch 1")
+    tab.sees(f"[{DEFUSED}] {DEFUSED}")
     rows = tab.table("Units")
     assert [row["Status"] for row in rows] == ["raised", "raised", "failed"] + ["ok"] * 197
     assert rows[3]["Input"] == "line 1: fit(1)"
     tab.choose(rows[2]["Unit"])
     tab.choose("more characters")
-    assert tab.text("pre bdi") == (DEFUSED * 10)[:300]
-    assert len(tab.text("pre")) > 15_000
+    assert tab.text("dd pre bdi") == (DEFUSED * 10)[:300]
+    assert len(tab.text("dd pre")) > 15_000
     assert "\u202e" not in tab.text()
     assert tab.run("document.querySelectorAll('main img').length") == 0
     tab.choose("Next page")

@@ -60,7 +60,7 @@ export function myJob(id) {
   return {
     title: "My job",
     subject,
-    parts: [reasons, progress, failures, timeline, checks, miners, details, part],
+    parts: [reasons, progress, latestLines, failures, timeline, checks, miners, details, part],
     close,
   };
 }
@@ -142,6 +142,14 @@ async function progress(job) {
   );
 }
 
+async function latestLines(job) {
+  const { lines } = await read("jobs_lines", job.id);
+  const rows = lines.map(({ label, text }) =>
+    element("div", {}, element("span", { class: "quiet" }, "[", untrusted(label), "] "), untrusted(text)),
+  );
+  return rows.length > 0 && section("Latest lines, not verified", element("pre", {}, ...rows));
+}
+
 function checks(job) {
   const stories = job.disputes.map(({ state, story, advice }) => {
     const [finding, ...rest] = [...story, ...(job.is_latest ? advice : [])].map((line) => untrusted(line));
@@ -176,6 +184,7 @@ function details(job) {
       job.chain && ["On the chain", jobLink(job.job)],
       ["Results", job.results ? untrusted(job.results) : "no file recorded"],
       hasCommands && ["Check the receipts", copyable(`noria job receipts ${job.job}`)],
+      hasCommands && !job.confidential && ["Follow the log", copyable(`noria job logs ${job.job} --follow`)],
       hasCommands && !isOver(job) && ["Cancel and refund", copyable(`noria job cancel ${job.job}`)],
     ),
   );
