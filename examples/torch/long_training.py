@@ -7,7 +7,7 @@ from spirals import spirals
 
 from noria import NativeExecutor
 
-STEPS = 150_000
+STEPS = 60_000
 STEPS_PER_SAVE = 500
 CHECKPOINT = "state.pt"
 

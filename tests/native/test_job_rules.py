@@ -281,15 +281,17 @@ async def test_a_free_failure_moves_the_call_and_the_last_error_shows_pips_lines
     assert broken.side.allowed == 0
 
 
+@pytest.mark.parametrize("field", ["env", "checkpoint"])
 @virtual
-async def test_a_miner_that_cannot_read_a_header_is_passed_over_and_named_as_old():
-    old, new = Miner(1, cores=4, failure="invalid native call: Object contains unknown field `env`"), Miner(2)
+async def test_a_miner_that_cannot_read_a_header_is_passed_over_and_named_as_old(field):
+    old = Miner(1, cores=4, failure=f"invalid native call: Object contains unknown field `{field}`")
+    new = Miner(2)
     async with native_job(old, new) as world:
         assert {miner_of(unit) for unit in await world.run(*calls(3))} == {new.address}
         new.failure = "the jail did not start"
         (unit,) = await world.run(call_of())
     assert isinstance(unit.error, NoMachine)
-    assert "older release, which takes no env=: its owner must upgrade" in str(unit.error)
+    assert f"older release, which takes no {field}=: its owner must upgrade" in str(unit.error)
 
 
 @pytest.mark.long

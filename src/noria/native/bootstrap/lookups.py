@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from noria.native.bootstrap import modules
 from noria.native.bootstrap.references import moved
-from noria.native.bootstrap.saves import reporting
+from noria.native.bootstrap.saves import CHECKPOINT, reporting
 
 SOUGHT: Final = "noria: looked for "
 """Begins a line with a JSON list of glob patterns."""
@@ -140,8 +140,8 @@ def _note(describe: Callable[..., str], positional: tuple[Any, ...], named: dict
         known = record.own if is_own else record.libraries
         if is_own is not None and pattern not in known and len(known) < PATTERNS_MAX:
             known[pattern] = None
-            if os.getpid() != record.process and is_own:
-                # A forked process never reaches the end of the call.
+            if is_own and (CHECKPOINT or os.getpid() != record.process):
+                # A forked process never reaches the end of the call, and an attempt may not.
                 _report([pattern])
 
 

@@ -17,7 +17,7 @@ COMPLETE: Final = ".noria-checkpoint-complete"
 TORN: Final = ".noria-checkpoint-torn"
 """A call reports on its last write by making one of these folders in its home."""
 _HOME: Final = "/.home"
-_CHECKPOINT: Final = os.environ.get(VARIABLE, "")
+CHECKPOINT: Final = os.environ.get(VARIABLE, "")
 
 
 class _Reporting:
@@ -43,7 +43,7 @@ _REPORTING: Final[dict[type, type]] = {
 
 def reporting(file: Any, given: tuple[Any, ...], named: dict[str, Any]) -> Any:
     """Return what `open` has made of these arguments, as a file that reports if it writes the checkpoint."""
-    if not _CHECKPOINT or type(file) not in _REPORTING or not file.writable() or not _is_checkpoint(file):
+    if not CHECKPOINT or type(file) not in _REPORTING or not file.writable() or not _is_checkpoint(file):
         return file
     kind = _REPORTING[type(file)]
     if not isinstance(file, io.TextIOWrapper):
@@ -58,5 +58,5 @@ def reporting(file: Any, given: tuple[Any, ...], named: dict[str, Any]) -> Any:
 
 def _is_checkpoint(file: Any) -> bool:
     with suppress(OSError):
-        return Path(f"/proc/self/fd/{file.fileno()}").readlink() == Path(_CHECKPOINT)
+        return Path(f"/proc/self/fd/{file.fileno()}").readlink() == Path(CHECKPOINT)
     return False

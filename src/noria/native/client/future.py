@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from concurrent.futures import CancelledError
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -149,7 +150,8 @@ class NativeFuture(NetworkFuture[T]):
             if series is not None and series.has_failed(result):
                 self._retry_or_settle(series, result)
                 return
-            self.settle(result)
+            earlier = b"" if series is None else series.record.reports
+            self.settle(replace(result, log=result.log + earlier) if earlier else result)
             if series is not None and not self._is_kept and not self._has_no_result():
                 series.record.note_success()
         finally:

@@ -15,6 +15,7 @@ from noria.native.jail.worker import LOST
 from noria.work.results.decode import printable
 
 LOSSES_MAX: Final = 4
+KEPT_BYTES_MAX: Final = 32 << 10
 _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
 _MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
@@ -36,12 +37,23 @@ class Miss(NamedTuple):
 
 def misses(log: bytes) -> list[Miss]:
     """Return what a call has missed."""
-    for line in _MISSED.findall(log)[-1:]:
+    found: list[Miss] = []
+    for line in _MISSED.findall(log):
         with suppress(ValueError, TypeError, RecursionError):
             rows = [Miss(*row) for row in json.loads(line)]
             if all(type(text) is str for row in rows for text in row):
-                return [Miss(*(printable(text[:TEXT_MAX]) for text in row)) for row in rows]
-    return []
+                found += [Miss(*(printable(text[:TEXT_MAX]) for text in row)) for row in rows]
+    return list(dict.fromkeys(found))
+
+
+def only_reports(log: bytes) -> bytes:
+    """Return the distinct lines that say what a call has missed or looked for, up to a limit."""
+    lines = [found[0] for pattern in (_MISSED, _SOUGHT) for found in pattern.finditer(log)]
+    kept = b""
+    for line in dict.fromkeys(lines):
+        if len(kept) + len(line) <= KEPT_BYTES_MAX:
+            kept += line
+    return kept
 
 
 def without_reports(log: bytes) -> bytes:

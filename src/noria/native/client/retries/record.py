@@ -13,6 +13,7 @@ import msgspec
 
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.private_folder import process_folder
+from noria.native.client.reports import only_reports
 from noria.primitives.disk.files import atomic_file, sync_folder, write_atomically
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import Folder, InvalidFolder
@@ -28,6 +29,7 @@ class _State(msgspec.Struct, frozen=True):
     ended: int
     retried: int
     manifest: bytes
+    reports: bytes
 
 
 class AttemptRecord:
@@ -51,6 +53,8 @@ class AttemptRecord:
         The retries that the call has used. A final failure resets it, so that a new run has them all.
     checkpoint, path
         A folder with the latest checkpoint as its only file, and where that lies; None if there is none.
+    reports
+        What the attempts behind that checkpoint have missed, as lines of a log. It affects the result too.
 
     Raises
     ------
@@ -66,6 +70,7 @@ class AttemptRecord:
         self.retried = 0
         self.checkpoint: FolderSource | None = None
         self.path: Path | None = None
+        self.reports = b""
         if folder is not None:
             self._load(folder)
 
@@ -76,13 +81,14 @@ class AttemptRecord:
             return self._seed
         return hashlib.sha256(self._seed + self.ended.to_bytes(8, "little")).digest()
 
-    def note_failure(self, checkpoint: FolderSource | None, *, is_final: bool) -> None:
+    def note_failure(self, checkpoint: FolderSource | None, log: bytes = b"", *, is_final: bool) -> None:
         """Count a paid attempt and take its new checkpoint, both or neither, or raise `OSError`."""
         if self._folder is not None and not self._folder.exists():
             _make_folder(self._folder)
         former = self.path
         if checkpoint is not None:
             self._copy(checkpoint)
+            self.reports = only_reports(self.reports + log)
         self.ended += 1
         self.retried = 0 if is_final else self.retried + 1
         self._store(former)
@@ -112,6 +118,7 @@ class AttemptRecord:
         self.retried = state.retried
         if listed is not None and (path := folder / (PREFIX + listed.id.hex())).exists():
             self._use(listed, path)
+            self.reports = state.reports
 
     def _copy(self, checkpoint: FolderSource) -> None:
         if self._folder is None:
@@ -134,7 +141,7 @@ class AttemptRecord:
         files = [] if former is None else [former]
         if self._folder is not None:
             manifest = b"" if self.checkpoint is None else self.checkpoint.folder.manifest
-            state = _State(self._seed, self.ended, self.retried, manifest)
+            state = _State(self._seed, self.ended, self.retried, manifest, self.reports)
             write_atomically(self._folder / STATE, msgspec.msgpack.encode(state), sync="folder", mode=0o600)
             # This includes what a killed process has left.
             files = list(self._folder.glob(f"*{PREFIX}*"))

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from noria.market.requester.units import Part, WorkUnit
+from noria.native.bootstrap.misses import BROKEN, HOLE
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
+from noria.native.client.reports import misses
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.outputs import is_checkpoint, split_output
@@ -92,7 +94,7 @@ class AttemptSeries:
         checkpoint = self._new_checkpoint(result)
         self.is_stuck = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
         is_due = self.record.retried < self.retries and not self.is_stuck and _may_pass(result)
-        self.record.note_failure(checkpoint, is_final=not is_due)
+        self.record.note_failure(checkpoint, result.log, is_final=not is_due)
         return is_due
 
     def _new_checkpoint(self, result: NativeResult) -> FolderSource | None:
@@ -119,9 +121,11 @@ class AttemptSeries:
 
 
 def _may_pass(result: NativeResult) -> bool:
-    """Return whether another attempt could succeed. One whose result cannot travel would end alike."""
+    """Return whether another attempt could succeed. What cannot travel now never will."""
     if result.status != Status.OK:
         return result.status != Status.OUTPUT_LIMIT
+    if any(miss.kind in (HOLE, BROKEN) for miss in misses(result.log)):
+        return False
     stdout = split_output(result.output)[0]
     try:
         return parse_raised(stdout[9:]).kind != "noria:UnencodableValue" and not has_exited(stdout)
