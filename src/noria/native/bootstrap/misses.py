@@ -25,11 +25,13 @@ ATTRIBUTE: Final = "attribute"
 """The call read a variable that was not sent, and did not get it."""
 RUN_AGAIN: Final = "run again"
 """The call read a variable that was not sent, and got it from a new run of its module's source."""
+RAN_EARLIER: Final = "ran earlier"
+"""An earlier call of this process had the miss `RUN_AGAIN`, so this one may use that source unnoticed."""
 STATEMENT: Final = "statement"
 """A statement that changes a library could not be repeated."""
 MODULE: Final = "module"
 VARIABLE: Final = "variable"
-KINDS: Final = (HOLE, BROKEN, ATTRIBUTE, RUN_AGAIN, STATEMENT, MODULE, VARIABLE)
+KINDS: Final = (HOLE, BROKEN, ATTRIBUTE, RUN_AGAIN, RAN_EARLIER, STATEMENT, MODULE, VARIABLE)
 """The gravest come first."""
 
 MISSED: Final = "noria: missed "
@@ -91,7 +93,10 @@ def note(kind: str, name: str, reason: str = "") -> None:
 def reported() -> Iterator[None]:
     """End a call's log with its misses. Replicas compare their outputs, and a warm jail misses less."""
     process = os.getpid()
+    has_run_again = any(kind in (RUN_AGAIN, RAN_EARLIER) for kind, _ in _noted)
     _noted.clear()
+    if has_run_again:
+        note(RAN_EARLIER, "")
     try:
         yield
     finally:

@@ -46,6 +46,8 @@ class NativeIdentities:
 
     def __init__(self, native: NativeCalls) -> None:
         self.builder = native._builder
+        # A call could use such variables without a miss, and its fingerprint would lack them.
+        self.builder.shares_layers = False
         self._env = Fingerprint({ENV: digest_of(native.limits.env)} if native.limits.env else {})
         self._options = self._env | seed_of(native.streams)
         self._options |= Fingerprint({"the version of Python": digest_of(PYTHON)})
@@ -193,7 +195,7 @@ class CommandIdentity:
 
 def is_covered(log: bytes) -> bool:
     """Whether a call has used only what its fingerprint covers. After a miss it may run spare source."""
-    return all(kind != misses.RUN_AGAIN for kind, _, _ in reports.misses(log))
+    return all(kind not in (misses.RUN_AGAIN, misses.RAN_EARLIER) for kind, _, _ in reports.misses(log))
 
 
 def _remember(known: dict[Hashable, Any], key: Hashable, value: object) -> None:
