@@ -122,15 +122,20 @@ class Client:
         )
         config = world._config(0)
         config = replace(config, patience=patience, plan=replace(config.plan, budget=budget))
-        hiring = Hiring(around=around, config=config, seconds=DAY, ask=self._ask, fund=self._fund)
+        hiring = Hiring(
+            around=around, config=config, seconds=DAY, ask=self._ask, choose=self._choose, fund=self._fund
+        )
         self.runner = DetachedRunner(hiring, nullcontext)
 
     async def _fund(self, budget):
         self.group.budgets.append(budget)
 
+    async def _choose(self, units):
+        offers, _ = await self._ask(units[0], [each.address for each in self.group.miners])
+        return offers, units[0]
+
     async def _ask(self, work, miners):
         search = NativeSearch(self.group.world.chain, self.cable, key_of(REQUESTER))
-        miners = miners or [each.address for each in self.group.miners]
         answers = {miner: await search._ask(miner, "") for miner in miners}
         problems = {miner: each for miner, each in answers.items() if isinstance(each, str)}
         return {

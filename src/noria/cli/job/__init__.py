@@ -21,6 +21,7 @@ COMMANDS: Final = {
         "job.commands:show", "Show a job's spending, progress, miners and disputes.", is_alias=True
     ),
     "explain": Lazy("job.commands:explain", "Explain a job's state, or why it is waiting."),
+    "collect": Lazy("job.collect:collect", "Fetch the results of a detached job into its folder."),
     "cancel": Lazy("job.commands:cancel", "Cancel a job and recover its unspent budget."),
     "logs": Lazy(
         "job.logs:logs",

@@ -154,6 +154,8 @@ class NativeBackend:
         self._job = job
         self._lifetime = lifetime
         self.workers = workers
+        self.window = WINDOW
+        """The most units of a map with fixed chunks that wait or run."""
         self._requirements: dict[Hashable, Requirements] = {}
         # The header takes one part.
         self._shared = SharedParts(BUFFERS_MAX - 1)
@@ -216,7 +218,7 @@ class NativeBackend:
             )
 
         if chunksize is not None or self.native.single_option:
-            return MapPlan(start, WINDOW)
+            return MapPlan(start, self.window)
         sizer = ChunkSizer(2 * CHUNK_NS)
         window = CHUNKS_PER_WORKER * self.workers
         most = max(1, len(items) // window) if items else CHUNK_MAX

@@ -11,9 +11,11 @@ See `docs/guide/native.md`.
 from __future__ import annotations
 
 import os
+import sys
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from contextlib import nullcontext
 from copy import copy
 from dataclasses import replace
 from types import TracebackType
@@ -23,12 +25,13 @@ from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.views import FOR_ALL_CALLS
 from noria.client.files.executor_files import AnyPath
+from noria.client.files.output import OutputFolder
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
-from noria.client.job.settings import JobOptions, amount_of, settings_of
+from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, settings_of
 from noria.client.network_executor import CALLS_AT_ONCE
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
@@ -36,6 +39,7 @@ from noria.client.wallet import Wallet
 from noria.market.requester.status import JobView, closing_lines
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.native.client.backend import NativeBackend, NativeCalls
+from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import Origins
 from noria.native.client.limits import REFUSED, CallOptions, refuse_options
@@ -51,6 +55,7 @@ from noria.work.runtimes.memory import total_memory_bytes
 
 if TYPE_CHECKING:
     from noria.client.resume.run import Run
+    from noria.native.client.detached.thread import DetachedThread
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -99,6 +104,9 @@ class NativeExecutor(futures.Executor):
         `docs/reference/compute/resume.md`.
     changed
         ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
+    detach
+        Prepays all calls, so that they go on without this process for a time such as ``"3d"``. It needs
+        `resume`. A miner could take its share without working. See `docs/reference/compute/detaching.md`.
     initializer, initargs
         A function and its arguments, which each of a miner's processes calls before its first call.
     env
@@ -111,6 +119,8 @@ class NativeExecutor(futures.Executor):
     NoNode, WalletError, ChainAccessError, CannotTravel
         As for `Executor`.
     """
+
+    _detached: DetachedThread | None = None
 
     def __init__(
         self,
@@ -126,6 +136,7 @@ class NativeExecutor(futures.Executor):
         max_price: str | int | None = None,
         miners: int | Sequence[Address | str] | None = None,
         deadline: float | None = None,
+        detach: str | float | None = None,
         patience: float | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
@@ -161,17 +172,21 @@ class NativeExecutor(futures.Executor):
             logs=logs,
         )
         console = console_for(progress)
-        folder = native.files.output
         settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
+        seconds = detach_seconds(detach, resume, native.limits.seconds, replicas, deadline)
         run = run_of(resume, changed, native.files, native.streams, settings.choice)
-        spools = None if folder is None else PrivateFolder()
-        job = NativeJobThread(
-            settings, lambda: folder is not None and folder.is_full, spools.path if spools else None, patience
-        )
-        if spools is not None:
-            # `NoAgreement` keeps files in there.
-            weakref.finalize(job, PrivateFolder.remove, spools)
+        if seconds and run is not None:
+            from noria.native.client.detached.thread import DetachedThread
+
+            self._detached = DetachedThread(settings, run.folder.path, seconds)
+            run.withdraw = self._detached.withdraw
+        else:
+            refuse_prepaid(run)
+        job = self._detached or _job_thread(settings, native.files.output, patience)
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)
+        if self._detached is not None:
+            self._detached.graph = self._backend.calls.graph
+            self._backend.window = sys.maxsize
         self._prints_logs = logs
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
@@ -222,6 +237,7 @@ class NativeExecutor(futures.Executor):
         setup = call_setup(env, initializer, initargs)
         native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
         run = run_of(resume, changed, native.files, native.streams)
+        refuse_prepaid(run)
         job = LocalJob(max_workers, logs=logs)
         self = cls.__new__(cls)
         self._prints_logs = logs
@@ -304,11 +320,14 @@ class NativeExecutor(futures.Executor):
 
         By default very short calls share a unit, which begins no call after its first second. If it fails,
         its calls run again one by one, each with the whole time limit. The calls of an explicit `chunksize`
-        share one time limit, and an error replaces their whole chunk.
+        share one time limit, and an error replaces their whole chunk. With ``detach``, the default is 1.
         """
-        return self._dispatcher.map(
-            fn, iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize
-        )
+        if self._detached is not None and chunksize is None:
+            chunksize = 1
+        with self._detached.mapping(buffersize) if self._detached else nullcontext():
+            return self._dispatcher.map(
+                fn, iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize
+            )
 
     def options(
         self,
@@ -374,6 +393,24 @@ class NativeExecutor(futures.Executor):
 
     # ------------------------------------------------------------ extensions
 
+    def leave(self, timeout: float | None = None) -> None:
+        """Wait until the calls of a detached job need this process no more, and shut down. They go on.
+
+        Raises
+        ------
+        TimeoutError
+            After `timeout` seconds, with the reason. The executor stays open.
+        JobError
+            If the job has failed, or no miner can take one of its calls.
+        RuntimeError
+            Without ``detach``, or after `shutdown`.
+        """
+        if self._detached is None:
+            raise RuntimeError('only a detached job goes on alone: pass resume="sweep" and detach="3d"')
+        self._lifetime.check_open()
+        self._detached.wait_to_leave(timeout)
+        self._lifetime.shutdown(wait=True, cancel_futures=True, stop_running=True)
+
     def use_folder(self, source: FolderSource) -> None:
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
         self._backend.calls.files.fix(source)
@@ -392,3 +429,15 @@ class NativeExecutor(futures.Executor):
     def top_up(self, amount: str | int) -> None:
         """Add to the budget. See `Executor.top_up`."""
         self._job.top_up(amount_of("amount", amount))
+
+
+def _job_thread(
+    settings: JobThreadSettings, output: OutputFolder | None, patience: float | None
+) -> NativeJobThread:
+    if output is None:
+        return NativeJobThread(settings, queue_seconds=patience)
+    spools = PrivateFolder()
+    job = NativeJobThread(settings, lambda: output.is_full, spools.path, patience)
+    # `NoAgreement` keeps files in there.
+    weakref.finalize(job, PrivateFolder.remove, spools)
+    return job

@@ -25,6 +25,7 @@ UNVERIFIED: Final = "needs the sandbox, because nobody can check a native call: 
 REFUSED: Final = {
     **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
     "confidential": "needs the sandbox, because the miners read a native call's data: use Executor",
+    "detach": "needs miners, and holds for a whole job: pass it to NativeExecutor() itself",
     "public": "is impossible, because no block can show a native call: remove it",
     "fuel_limit": "follows from cores_per_call and time_limit: set these",
     "runtime": "is the sandbox's; a native call gets this version of Python and its packages: remove it",

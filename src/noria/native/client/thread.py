@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,9 +20,11 @@ from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS
 from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
 from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.status import JobView
+from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
@@ -91,25 +93,9 @@ class NativeJobThread(JobThread):
         return JobProgram(PROGRAM, False, None)
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
-        settings = self.settings
-        access = self._connected.access
-        config = await job_config(self._connected, self.program, settings)
-        miners = settings.named or await self._members()
-        if not self._early:
-            raise JobClosed("all calls were cancelled before the job opened")
-        first = self._early[0]
-        call, _ = split_input(first.parts[0].data)
-        royalty = await self._connected.royalty(PROGRAM)
-        offers, problems = await NativeSearch(access, transport, self.wallet.key).ask(
-            miners, call, config.plan.max_price - royalty, journal.bans(access.genesis_root)
-        )
-        offers = {miner: replace(offer, price=offer.price + royalty) for miner, offer in offers.items()}
-        offers, first = choose_miners(offers, problems, self._early or [first], config.plan, settings.miners)
-        unfit = {miner: lack for miner, lack in shortfalls(offers, first).items() if lack}
-        for miner, problem in problems.items() if settings.named else ():
-            self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
-        for miner, lack in unfit.items() if settings.named else ():
-            self._warn_network(f"the first call cannot run on {checksum_address(miner)}, which {lack}")
+        config = await job_config(self._connected, self.program, self.settings)
+        offers, first = await self._hire(config.plan, self._early)
+        unfit = {miner for miner, lack in shortfalls(offers, first).items() if lack}
         config = native_config(config, offers, split_input(first.parts[0].data)[0], unfit)
         job = NativeJob(
             self._connected.job_contract(self.wallet),
@@ -127,6 +113,38 @@ class NativeJobThread(JobThread):
             is_paused=self._is_paused,
         )
         return job, config
+
+    async def _hire(
+        self, plan: JobPlan, units: Sequence[WorkUnit]
+    ) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+        """Return the offers to take, and the first unit that can run. The `units` may change meanwhile."""
+        settings = self.settings
+        miners = settings.named or await self._members()
+        if not units:
+            raise JobClosed("all calls were cancelled before the job opened")
+        first = units[0]
+        offers, problems = await self._ask_miners(plan, first, miners)
+        offers, first = choose_miners(offers, problems, units or [first], plan, settings.miners)
+        for miner, problem in problems.items() if settings.named else ():
+            self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
+        for miner, lack in shortfalls(offers, first).items() if settings.named else ():
+            if lack:
+                self._warn_network(f"the first call cannot run on {checksum_address(miner)}, which {lack}")
+        return offers, first
+
+    async def _ask_miners(
+        self, plan: JobPlan, unit: WorkUnit, miners: Sequence[Address]
+    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
+        """Return the miners' offers, whose prices include the royalty, and why the others make none."""
+        assert self._transport is not None
+        assert self._journal is not None
+        access = self._connected.access
+        call, _ = split_input(unit.parts[0].data)
+        royalty = await self._connected.royalty(PROGRAM)
+        offers, problems = await NativeSearch(access, self._transport, self.wallet.key).ask(
+            miners, call, plan.max_price - royalty, self._journal.bans(access.genesis_root)
+        )
+        return {miner: replace(each, price=each.price + royalty) for miner, each in offers.items()}, problems
 
     async def _members(self) -> list[Address]:
         """Return the miners that are members, or raise `NoMachine` if the wallet cannot be one."""

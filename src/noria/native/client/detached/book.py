@@ -126,7 +126,7 @@ class OrderBook:
                 folder.chmod(0o700)
                 sync_folder(folder.parent)
                 if not try_lock(stack.enter_context((folder / "lock").open("a"))):
-                    raise OrderBookError(f"another executor uses {folder}: shut it down first")
+                    raise OrderBookError(f"another executor uses {folder}: shut it down, or end its process")
                 path = folder / "orders-1.sqlite"
                 self._database = Database(path, SCHEMA, synchronous="FULL", error=self._failure)
                 stack.callback(self._database.close)
@@ -292,7 +292,11 @@ class OrderBook:
 
     def withdraw(self, nonce: bytes) -> None:
         """Note that nobody wants a call any more. Its order stays until the miner confirms that."""
-        self._database.query("update orders set is_withdrawn = 1 where nonce = ?", nonce)
+        with self._database.transaction() as database:
+            database.execute(
+                "update orders set is_withdrawn = 1 where nonce = ? and not is_withdrawn", (nonce,)
+            )
+            database.execute("delete from results where nonce = ?", (nonce,))
 
     def drop_order(self, nonce: bytes) -> None:
         """End an order that its miner is known not to run."""

@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -23,7 +23,7 @@ from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.detached.book import JobRecord, OpenOrder
 from noria.native.client.detached.job import Surroundings, absence
-from noria.native.client.search import MinerOffer, no_machine
+from noria.native.client.search import MinerOffer
 from noria.native.client.thread import native_config
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -34,7 +34,7 @@ from noria.work.units.receipts import decode_receipt
 ASK_SECONDS: Final = 20.0
 RETRY_SECONDS: Final = 1.0
 
-Offers = tuple[dict[Address, MinerOffer], dict[Address, str]]
+Offers: TypeAlias = dict[Address, MinerOffer]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +46,9 @@ class Hiring:
     config, seconds
         The program's terms for a new job, and the time until that job's deadline.
     ask
-        Returns the offers for a unit, and the other miners' problems. Without addresses, it chooses.
+        Returns some miners' offers for a unit, and why the others make none.
+    choose
+        Returns the offers to take for some units, and the first unit that can run.
     fund
         Tries to fill the wallet for a budget.
     """
@@ -54,7 +56,8 @@ class Hiring:
     around: Surroundings
     config: JobConfig
     seconds: float
-    ask: Callable[[WorkUnit, Sequence[Address]], Awaitable[Offers]]
+    ask: Callable[[WorkUnit, Sequence[Address]], Awaitable[tuple[Offers, dict[Address, str]]]]
+    choose: Callable[[Sequence[WorkUnit]], Awaitable[tuple[Offers, WorkUnit]]]
     fund: Callable[[Wei], Awaitable[None]]
 
     async def find(self) -> tuple[JobConfig, JobRecord] | None:
@@ -119,13 +122,12 @@ class Hiring:
                 self.around.journal.set_state(row.id, "closing")
         book.save_job(msgspec.structs.replace(record, earlier=earlier, is_over=True))
 
-    async def plan(self, first: WorkUnit | None, budget: int) -> tuple[JobConfig, JobRecord] | None:
-        """Plan a job for the results that miners have kept, and for units like `first`, if there are any."""
+    async def plan(self, units: Sequence[WorkUnit], budget: int) -> tuple[JobConfig, JobRecord] | None:
+        """Plan a job for the results that miners have kept, and for these units, if there are any."""
         offers, kept = await self._keepers()
-        if first is not None:
-            others, problems = await self.ask(first, ())
-            if not (offers := offers | others):
-                raise no_machine(problems, 1)
+        if units:
+            others, first = await self.choose(units)
+            offers |= others
         elif kept:
             first = kept[0].unit.work
             budget = min(budget, sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept))

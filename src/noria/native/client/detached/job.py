@@ -56,6 +56,8 @@ class Surroundings:
     ----------
     folder
         The resume folder, quoted for a shell.
+    flush
+        Writes to disk what the program needs to read the results of the calls that it has submitted.
     """
 
     chain: JobContract
@@ -64,6 +66,7 @@ class Surroundings:
     book: OrderBook
     notices: Notices
     folder: str
+    flush: Callable[[], None] = lambda: None
 
 
 class DetachedJob:
@@ -192,6 +195,7 @@ class DetachedJob:
             self._waiting[unit] = None
             return
         self._waiters.begin(nonce)
+        unit.work.log = work.log
         if work.folder_id == unit.work.folder_id:
             unit.work.folder = work.folder  # The files may have moved.
 
@@ -202,7 +206,7 @@ class DetachedJob:
             self._remove(unit)
 
     def withdraw(self, nonce: bytes) -> None:
-        """Cancel a call. If its miner has finished it already, the result is paid and saved."""
+        """Cancel a call. If its miner has finished it already, it is paid all the same."""
         self.abandon(nonce)
         if (unit := self._units.get(nonce)) is not None:
             unit.is_over = True
@@ -245,6 +249,8 @@ class DetachedJob:
             self._remove(unit)
             self.lifecycle.writer.keep(attempt.result)
             attempt.assignment.acknowledge(attempt)
+            if unit.is_over and nonce not in self._waiters.units:
+                self._book.withdraw(nonce)
             self._waiters.answer(nonce)
 
     # ------------------------------------------------------------ dealing
@@ -255,6 +261,7 @@ class DetachedJob:
         self._lacks_money = False
         if not (unsent or self._waiting):
             return
+        self._around.flush()
         dealer = Dealer(self._assignments, self.lifecycle.budget.available)
         for attempt in unsent:
             if (miner := dealer.choose(attempt.unit, self._candidates(attempt.unit)[0])) is not None:

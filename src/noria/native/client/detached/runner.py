@@ -187,9 +187,9 @@ class DetachedRunner:
 
     async def _next_job(self) -> DetachedJob | None:
         terms = await self._hiring.find()
-        first = next(iter(self._waiters.units.values()), None)
-        if terms is None and (first is not None or self.collects):
-            terms = await self._hiring.plan(first, self._budget())
+        units = list(self._waiters.units.values())
+        if terms is None and (units or self.collects):
+            terms = await self._hiring.plan(units, self._budget())
         return None if terms is None else DetachedJob(self._around, *terms, self._waiters)
 
     def _budget(self) -> int:

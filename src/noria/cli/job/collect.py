@@ -1,0 +1,68 @@
+"""``noria job collect``."""
+
+from __future__ import annotations
+
+import warnings
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from noria.cli.shared.command import command
+from noria.cli.shared.errors import show_warning
+from noria.cli.shared.node_access import NodeOption, address_option
+from noria.cli.shared.output import Output
+from noria.primitives.errors import OperationError
+
+if TYPE_CHECKING:
+    from noria.native.client.detached.collecting import Collection
+
+app = typer.Typer()
+ForgetOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--forget",
+        metavar="ADDRESS",
+        help="Give up the calls at this miner. The script then pays other miners for them.",
+    ),
+]
+
+
+@command(app, "collect", examples=["noria job collect sweep", "noria job collect sweep --wait"])
+def collect(
+    folder: Annotated[Path, typer.Argument(help="The folder that the script names in resume=.")],
+    wait: Annotated[bool, typer.Option("--wait", help="Also wait for the unfinished calls.")] = False,
+    forget: ForgetOption = None,
+    node: NodeOption = None,
+) -> Output:
+    """Fetch the results of a detached job into its folder.
+
+    Calls that a miner has lost are ordered again, and the job closes once all results are here. Run the
+    script again to read them.
+    """
+    from noria.native.client.detached import collecting
+
+    warnings.showwarning = show_warning
+    forgotten = [address_option(each, "--forget") for each in forget or ()]
+    return _report(collecting.collect(folder, node, waits=wait, forgotten=forgotten))
+
+
+def _report(found: Collection) -> Output:
+    from noria.market.requester.status import refund_lines, shortfalls
+    from noria.native.client.detached.announcer import parting_line
+
+    view = found.view
+    lines = [f"results: {found.fetched:,} fetched, {found.saved:,} ready for the script"]
+    if view.failed:
+        lines.append(f"no miner could run {view.failed:,} of the calls: the script tries them again")
+    lines += filter(None, [parting_line(view, 0), *shortfalls(view), *refund_lines(view)])
+    values = {
+        "job": view.job,
+        "fetched": found.fetched,
+        "saved": found.saved,
+        "remaining": found.remaining,
+        "failed": view.failed,
+        "spent_wei": view.spent,
+    }
+    failure = OperationError(". ".join(found.absences)) if found.absences else None
+    return Output("\n".join(lines), values, failure=failure)

@@ -1,0 +1,68 @@
+"""Tell the user when to leave, and when not to. The lines go to standard error, also without a terminal."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from noria.market.requester.detached_view import leaving_lines, way_back, whereabouts
+from noria.market.requester.status import JobView
+
+EXPLAIN_SECONDS: Final = 10.0
+"""After this time, the user learns what keeps the client. The time doubles with each further reason."""
+
+
+def say(text: str) -> None:
+    """Print to standard error, if that is still open."""
+    with suppress(OSError, ValueError):
+        print(text, file=sys.stderr, flush=True)
+
+
+class Announcer:
+    """Follows a job's snapshots."""
+
+    def __init__(self, write: Callable[[str], None], clock: Callable[[], float] = time.time) -> None:
+        self._write = write
+        self._clock = clock
+        self._announced: tuple[int | None, int] | None = None
+        """The job and its number of units when the user was told to leave."""
+        self._explained = ""
+        self._pause_seconds = EXPLAIN_SECONDS
+        self._quiet_since = clock()
+
+    def update(self, view: JobView) -> None:
+        """Say what has changed. Going offline is no reason to take back the permission to leave."""
+        held = view.detached
+        if held is None or not (held.calls or held.waiting):
+            self._quiet_since = self._clock()
+        elif held.can_leave:
+            if self._announced != (view.job, view.units):
+                self._write("\n".join(leaving_lines(view.job, held, self._clock())))
+            self._announced = view.job, view.units
+        elif self._announced is not None:
+            if held.waiting or self._announced != (view.job, view.units):
+                self._announced = None
+                self._explain(view.job, held.obstacle)
+        elif held.obstacle != self._explained and self._clock() - self._quiet_since > self._pause_seconds:
+            self._pause_seconds *= 2
+            self._explain(view.job, held.obstacle)
+
+    def _explain(self, job: int | None, obstacle: str) -> None:
+        self._explained = obstacle
+        self._quiet_since = self._clock()
+        self._write(f"job {job}: do not leave yet: {obstacle}")
+
+
+def parting_line(view: JobView, abandoned: int) -> str:
+    """Say what goes on without the client, and how many calls do not. Return nothing for a closed job."""
+    held = view.detached
+    if held is None or not held.calls:
+        return ""
+    if view.state != "parked":
+        return f"job {view.job} is over: `noria job collect {held.folder}` fetches its results within a day."
+    unplaced = abandoned + held.waiting
+    rest = f" {unplaced:,} further calls wait for the script." if unplaced else ""
+    return f"job {view.job} goes on: {whereabouts(held)}.{rest} {way_back(view.job, held)}"

@@ -1,0 +1,61 @@
+"""The option ``detach``, and what it excludes."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from noria.native.client.limits import TIME_UNITS, quantity
+from noria.primitives.errors import InvalidOption
+from noria.primitives.times import DAY_SECONDS, format_duration
+
+if TYPE_CHECKING:
+    from noria.client.resume.run import Run
+
+BOOK: Final = "detached"
+"""The order book's name in a resume folder."""
+SECONDS_MAX: Final = 14 * DAY_SECONDS
+"""Uncollected results take their miners' storage for this long."""
+
+
+def detach_seconds(
+    detach: object, resume: object, time_limit: int, replicas: int | None, deadline: object
+) -> float:
+    """Return the time until a detached job's deadline, or 0 for another job; or raise `InvalidOption`."""
+    if detach is None:
+        return 0
+    seconds = quantity(detach, TIME_UNITS)
+    if not 0 < seconds <= SECONDS_MAX:
+        raise InvalidOption(
+            "detach", f'must be a time of up to 14 days, such as "12h" or "3d", not {detach!r:.40}'
+        )
+    if resume is None:
+        raise InvalidOption("detach", 'needs a folder for its orders and results, such as resume="sweep"')
+    if seconds <= time_limit:
+        limit = format_duration(time_limit)
+        raise InvalidOption(
+            "detach", f"must exceed a call's time limit of {limit}: raise it, or lower time_limit"
+        )
+    if replicas not in (None, 1):
+        raise InvalidOption(
+            "replicas", "needs a client that compares the results: remove it, or remove detach"
+        )
+    if deadline is not None:
+        raise InvalidOption("deadline", "follows from detach: remove it")
+    return seconds
+
+
+def refuse_prepaid(run: Run | None) -> None:
+    """Raise `InvalidOption` if an executor that does not detach would run a folder's prepaid calls again."""
+    if run is None or not (path := run.folder.private / BOOK).exists():
+        return
+    from noria.native.client.detached.book import OrderBook
+
+    with closing(OrderBook(path)) as book:
+        count = sum(book.order_counts().values()) + book.result_count()
+    if count:
+        raise InvalidOption(
+            "resume",
+            f"has {count:,} prepaid calls of a detached job, which would run again: use NativeExecutor with "
+            f"detach=, or give them up by deleting {path} after `noria job cancel`",
+        )

@@ -1,0 +1,238 @@
+"""Run a folder's detached jobs in a background thread."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from noria.client.files.executor_files import AnyPath
+from noria.client.graph.task_graph import TaskGraph
+from noria.client.job.guard import guarded
+from noria.client.job.settings import JobThreadSettings
+from noria.client.job.setup import fund, job_config
+from noria.client.job.thread import CONNECT_SECONDS
+from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
+from noria.client.network_futures import AnyNetworkFuture
+from noria.client.resume.errors import ResumeError
+from noria.client.resume.folder import open_folder
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
+from noria.market.requester.status import JobView
+from noria.market.requester.units import WorkUnit
+from noria.native.client.detached.announcer import Announcer, parting_line, say
+from noria.native.client.detached.book import OrderBook
+from noria.native.client.detached.hiring import Hiring
+from noria.native.client.detached.job import Surroundings
+from noria.native.client.detached.option import BOOK
+from noria.native.client.detached.runner import DetachedRunner
+from noria.native.client.thread import NativeJobThread
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.errors import InvalidOption
+
+QUIET_SECONDS: Final = 1.0
+"""A program that has submitted a call within this time is probably about to submit more."""
+
+
+class DetachedThread(NativeJobThread):
+    """A `NativeJobThread` whose calls outlive it for `seconds`. It adopts the folder's job at once.
+
+    A thread that `collects` has no units of its own, and prints only warnings.
+
+    Attributes
+    ----------
+    graph
+        Holds the program's calls that wait for the results of others.
+    """
+
+    def __init__(
+        self, settings: JobThreadSettings, resume: AnyPath, seconds: float, *, collects: bool = False
+    ) -> None:
+        self.graph: TaskGraph | None = None
+        self._seconds = seconds
+        self._collects = collects
+        self._added_at = -math.inf
+        self._maps: set[object] = set()
+        self._announcer = Announcer(lambda text: self._threads.deliver(partial(say, text)))
+        self._held = ExitStack()
+        self._folder = open_folder(resume)
+        self._held.callback(self._folder.close)
+        try:
+            self.book = OrderBook(self._folder.private / BOOK)
+            self._held.callback(self.book.close)
+            self._held.callback(self._flush_folder)
+            super().__init__(settings)
+        except BaseException:
+            self._held.close()
+            raise
+        try:
+            self._threads.ask(self._begin(), CONNECT_SECONDS)
+        except BaseException:
+            self.close(wait=True, cancel_queued=True, stop_running=True)
+            raise
+
+    async def _begin(self) -> None:
+        connected = self._connected
+        self._journal = JobJournal()
+        self._transport = await connected.transport()
+        around = Surroundings(
+            chain=connected.job_contract(self.wallet),
+            transport=self._transport,
+            journal=self._journal,
+            book=self.book,
+            flush=self._folder.flush,
+            notices=Notices(
+                machine=partial(self._warn, kind=MachineTrouble),
+                budget=partial(self._warn, kind=BudgetRunsOut),
+                miners=self._warn_network,
+            ),
+            folder=shlex.quote(str(self._folder.path)).encode(errors="replace").decode(),
+        )
+        config = await job_config(connected, self.program, self.settings)
+        hiring = Hiring(
+            around=around,
+            config=config,
+            seconds=self._seconds,
+            ask=partial(self._ask_miners, config.plan),
+            choose=partial(self._hire, config.plan),
+            fund=partial(fund, connected, self.wallet),
+        )
+        self._detached = DetachedRunner(hiring, partial(guarded, self.wallet, journal=self._journal))
+        self._detached.collects = self._collects
+        self._runner = self._detached
+        self._running = asyncio.create_task(self._run())
+        if not self._collects:
+            self._held.callback(self._say_goodbye)
+
+    async def _run_job(self, tasks: BackgroundTasks) -> None:
+        assert self._journal is not None
+        tasks.spawn(self._recover_orphans(self._journal))
+        tasks.spawn(self._keep_announcing())
+        await self._detached.run()
+
+    # ------------------------------------------------------------ units
+
+    def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
+        """Queue a unit. See `JobThread.add`."""
+        self._added_at = time.monotonic()
+        super().add(unit, owner, is_bounded=is_bounded)
+
+    @contextmanager
+    def mapping(self, buffersize: int | None) -> Iterator[None]:
+        """Keep the user from leaving while a map submits its calls, however slowly."""
+        if buffersize is not None:
+            raise InvalidOption(
+                "buffersize", "holds calls back until you return: remove it, or remove detach"
+            )
+        token = object()
+        self._maps.add(token)
+        try:
+            yield
+        finally:
+            self._maps.discard(token)
+
+    def withdraw(self, nonce: bytes) -> None:
+        """Cancel an earlier run's call. The book has that before the caller forgets the nonce."""
+        self.book.withdraw(nonce)
+        self._threads.soon(partial(self._detached.withdraw, nonce))
+
+    # ------------------------------------------------------------ leaving
+
+    def view(self) -> JobView:
+        """Return the job's snapshot, with the calls that the program has yet to hand over as an obstacle."""
+        if self._runner is None:
+            return super().view()
+        later = self._later_calls()
+        view = super().view()
+        if later and view.detached is not None and view.detached.can_leave:
+            return msgspec.structs.replace(
+                view, detached=msgspec.structs.replace(view.detached, obstacle=later)
+            )
+        return view
+
+    def _later_calls(self) -> str:
+        if self.graph is not None and self.graph.is_busy:
+            return "some calls wait for the results of others"
+        if self._maps or self._detached.viewed_at < self._added_at + QUIET_SECONDS:
+            return "the program is still submitting calls"
+        return ""
+
+    async def _keep_announcing(self) -> None:
+        while True:
+            self._announce()
+            await asyncio.sleep(TICK_SECONDS)
+
+    def _announce(self) -> None:
+        self._detached.refresh()
+        job = self._detached.running
+        if job is not None and not (self._collects or job.is_collecting):
+            self._announcer.update(self.view())
+
+    def wait_to_leave(self, timeout_seconds: float | None) -> None:
+        """Wait until no call needs this process. See `NativeExecutor.leave`."""
+        try:
+            self._wait(self._can_leave, timeout_seconds)
+        except TimeoutError:
+            held = self.view().detached
+            reason = held.obstacle if held else "the job is not open yet"
+            raise TimeoutError(f"you cannot leave yet: {reason}") from None
+
+    def _can_leave(self) -> bool:
+        if (job := self._detached.running) is not None and job.refusal is not None:
+            raise job.refusal
+        self._announce()
+        if self._detached.is_idle:
+            return not self._later_calls()
+        held = self.view().detached
+        return held is not None and held.can_leave
+
+    def collect(self, *, waits: bool) -> list[str]:
+        """Save the finished results, or with `waits` all of them. Return the miners' absences."""
+        absences: list[str] = []
+
+        def is_done() -> bool:
+            if (job := self._detached.running) is None:
+                return self._detached.is_idle
+            absences[:] = job.absences()
+            return job.is_empty or (job.has_caught_up and not waits)
+
+        self._wait(is_done, None)
+        return absences
+
+    def _wait(self, check: Callable[[], bool], timeout_seconds: float | None) -> None:
+        """Wait for a check on the job's loop, or raise the job's error. The job limits its own waits."""
+
+        async def poll() -> None:
+            while True:
+                self._add_new()
+                if self._detached.is_idle and self._detached.error is not None:
+                    raise self._detached.error
+                if check():
+                    return
+                await asyncio.sleep(TICK_SECONDS)
+
+        self._threads.ask(poll(), timeout_seconds)
+
+    def _end_threads(self) -> None:
+        try:
+            super()._end_threads()
+        finally:
+            self._held.close()
+
+    def _flush_folder(self) -> None:
+        """Let the folder release the results that it has saved, while the book is open."""
+        with suppress(ResumeError):
+            self._folder.flush()
+
+    def _say_goodbye(self) -> None:
+        job = self._detached.job
+        if job is not None and (line := parting_line(self.view(), job.abandoned)):
+            say(line)

@@ -1,0 +1,124 @@
+"""Scripts that detach, and the job commands, on a real node."""
+
+import json
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from noria import NativeExecutor, RunChanged
+from tests.cli.command import assert_one_line_error, noria
+from tests.native.test_job_thread import _network  # noqa: F401
+from tests.node.networks import wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+OPTIONS = {"resume": "sweep", "detach": "1d", "time_limit": "10m", "memory": "256 MiB"}
+SCRIPT = f"""
+import os, sys, time
+from pathlib import Path
+from noria import NativeExecutor
+
+def evaluate(number, seconds):
+    time.sleep(seconds)
+    Path(f"square-{{number}}").write_text(str(number * number))
+    return number * number
+
+with NativeExecutor("100 NOR", output="out", **{OPTIONS}) as executor:
+    scores = executor.map(evaluate, range(6), [float(sys.argv[1])] * 6)
+    while "dies" in sys.argv:
+        if (held := executor.stats().detached) and int(held.prepaid) and not held.waiting:
+            os.kill(os.getpid(), 9)
+        time.sleep(0.05)
+    print(list(scores))
+"""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("sweep.py").write_text(SCRIPT)
+
+
+@contextmanager
+def script(*arguments):
+    command = [sys.executable, "sweep.py", *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def output(command):
+    done = noria(*command.split())
+    assert done.returncode == 0, done
+    return done.stdout + done.stderr
+
+
+def answer(command):
+    return json.loads(noria(*command.split(), "--json").stdout)
+
+
+def test_a_killed_script_finds_its_collected_results_and_files():
+    with script("1", "dies") as first:
+        assert first.wait() == -signal.SIGKILL, first.stderr.read()
+    collected = answer("job collect sweep --wait")
+    assert (collected["fetched"] > 0, collected["remaining"]) == (True, 0)
+    with pytest.raises(ValueError, match="prepaid calls of a detached job"):
+        NativeExecutor(resume="sweep")
+    Path("sweep.py").write_text("# A comment changes the units' ids.\n" + SCRIPT)
+    with script("1") as second:
+        printed, said = second.communicate()
+    assert printed == "[0, 1, 4, 9, 16, 25]\n", said
+    assert Path("out/square-5").read_text() == "25"
+    output("job cancel")
+    shown = answer("job show")
+    assert (shown["job"], shown["state"], shown["done"]) == (collected["job"], "closed", 6)
+    assert shown["spent_wei"] == collected["spent_wei"] != "0"
+    NativeExecutor(resume="sweep").shutdown()
+
+
+def sleeper(seconds):
+    names = {"__name__": "__main__"}
+    exec(f"def nap(n):\n    import time\n    time.sleep({seconds})\n    return n", names)
+    return names["nap"]
+
+
+def test_a_program_leaves_and_a_changed_function_replaces_its_calls():
+    with NativeExecutor("18 NOR", **OPTIONS) as executor:
+        first = executor.submit(sleeper(500), 0)
+        dependant = executor.submit(abs, first)
+        abandoned = executor.map(sleeper(500), [3, 4], timeout=0)
+        wait_for("the obstacle", lambda: "results of others" in str(executor.stats().detached), 120)
+        with pytest.raises(TimeoutError, match="wait for the results of others"):
+            executor.leave(timeout=0.1)
+        with pytest.raises(ValueError, match="buffersize"):
+            executor.map(abs, [1], buffersize=1)
+        with pytest.raises(TimeoutError):
+            next(abandoned)
+        dependant.cancel()
+        executor.leave(timeout=120)
+    assert (executor.job.state, executor.stats().detached.calls, first.cancelled()) == ("parked", 3, True)
+    with pytest.raises(RunChanged), NativeExecutor(**OPTIONS) as refused:
+        refused.submit(sleeper(0), 0)
+    assert refused.job.state == "parked"
+    with NativeExecutor(changed="rerun", **OPTIONS) as again:
+        assert list(again.map(sleeper(0), [0, 3, 4], timeout=120)) == [0, 3, 4]
+    assert (again.job.id, again.job.state, again.stats().done) == (executor.job.id, "closing", 3)
+
+
+def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
+    with script("500") as process:
+        line = next(each for each in process.stderr if "You can leave" in each)
+        assert "all 6 calls are at 1 miner, with up to 36 NOR prepaid" in line
+        process.send_signal(signal.SIGINT)
+        assert "goes on: 6 calls are at 1 miner" in process.stderr.read()
+    for command in ("job list", "job explain", "wallet balance"):
+        assert "is detached: 6 calls are at 1 miner, with up to 36 NOR prepaid" in output(command)
+    assert "goes on: 6 calls" in output("job collect sweep")
+    assert_one_line_error(noria("job", "collect", "sweep", "--forget", "0x" + "11" * 20), 2, "has no calls")
+    assert "the rest is paid back" in output("job cancel")

@@ -1,0 +1,76 @@
+"""What ``detach`` refuses, and when the user is told to leave."""
+
+import pytest
+from msgspec.structs import replace
+
+from noria import NativeExecutor
+from noria.market.requester.detached_view import DetachedView
+from noria.market.requester.status import JobView
+from noria.native.client.detached.announcer import Announcer
+from noria.native.client.detached.book import OrderBook, OrderBookError
+from noria.primitives.types import NOR
+
+HELD = DetachedView("sweep", 86_400, 1_000, 4, 0, str(6_000 * NOR), str(1_500 * NOR), "0", 3_600.0, "")
+
+
+def snapshot(units=1_000, **changes):
+    return JobView("running", "", "0", "0", 4, 1, job=17, units=units, detached=replace(HELD, **changes))
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        *[({"detach": each}, "up to 14 days") for each in (True, 0, -1, "15d", "soon", float("nan"))],
+        ({"resume": None}, "needs a folder"),
+        ({"detach": "1h"}, "time limit of 1 h"),
+        ({"replicas": 2}, "compares the results"),
+        ({"deadline": 60}, "follows from detach"),
+    ],
+)
+def test_an_impossible_option_is_refused_before_anything_is_made(tmp_path, options, words):
+    with pytest.raises(ValueError, match=words):
+        NativeExecutor(
+            **{"resume": tmp_path / "sweep", "detach": "3d", "node": "http://127.0.0.1:1"} | options
+        )
+    assert not (tmp_path / "sweep").exists()
+
+
+def test_this_machine_cannot_detach():
+    with pytest.raises(ValueError, match="needs miners"):
+        NativeExecutor.local(detach="3d")
+
+
+def test_a_book_has_one_user(tmp_path):
+    book = OrderBook(tmp_path)
+    with pytest.raises(OrderBookError, match="another executor"):
+        OrderBook(tmp_path)
+    book.close()
+    OrderBook(tmp_path).close()
+
+
+def test_the_permission_to_leave_comes_once_and_is_taken_back_for_further_calls():
+    said = []
+    announcer = Announcer(said.append, lambda: 0.0)
+    for view in (snapshot(obstacle="not final"), snapshot(), snapshot(obstacle="offline"), snapshot(calls=9)):
+        announcer.update(view)
+    (text,) = said
+    assert text.startswith(
+        "job 17: all 1,000 calls are at 4 miners, with up to 6000 NOR prepaid. You can leave."
+    )
+    assert "without working: at most 1500 NOR" in text
+    assert "before 1970-01-02 00:00:00 UTC" in text
+    assert "miss that deadline" not in text
+    announcer.update(snapshot(1_001, waiting=1, obstacle="no room"))
+    announcer.update(snapshot(1_001, longest_seconds=2 * 86_400))
+    assert said[1] == "job 17: do not leave yet: no room"
+    assert "they need 2 d, and miss that deadline" in said[2]
+
+
+def test_a_lasting_obstacle_is_explained_once():
+    said = []
+    now = 0.0
+    announcer = Announcer(said.append, lambda: now)
+    while now < 100:
+        announcer.update(snapshot(obstacle="no money"))
+        now += 1
+    assert said == ["job 17: do not leave yet: no money"]
