@@ -78,6 +78,7 @@ from noria.market.requester.errors import NoMachine as NoMachine
 from noria.market.requester.errors import NoMiners as NoMiners
 from noria.market.requester.errors import NotFunded as NotFunded
 from noria.market.requester.errors import UnitRefused as UnitRefused
+from noria.native.client.detached.book import OrderBookError as OrderBookError
 from noria.native.client.executor import NativeExecutor as NativeExecutor
 from noria.native.client.future import NativeFuture as NativeFuture
 from noria.native.jail.process import JailUnavailable as JailUnavailable
