@@ -13,6 +13,7 @@ import pytest
 
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
+from noria.cli.job import logs
 from noria.client.job import guard
 from noria.client.job.guard import Guard
 from noria.client.job.recovery import close_orphaned_jobs
@@ -407,3 +408,11 @@ async def test_a_waiting_guard_keeps_its_row_fresh_and_obeys_an_older_releases_c
     world.journal.ask_close(row.id)
     await world.until(waiting.done)
     assert waiting.result()
+
+
+async def test_the_receipts_of_all_programs_outlast_their_network(world, monkeypatch):
+    monkeypatch.setenv("NORIA_JOBS", str(world.journal.path))
+    await world.kind.run(2)
+    world.journal.mark_deleted(world.chain.genesis_root)
+    assert len(logs._receipts(1, None)[0]) == 3
+    assert {job_values(row)["state"] for row in world.journal.jobs()} == {"deleted"}

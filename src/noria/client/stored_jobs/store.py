@@ -118,7 +118,7 @@ def view_of(job: StoredJob) -> JobView | None:
 
 def is_adopted(job: StoredJob) -> bool:
     """Return whether a later program has continued this row's job."""
-    return job.state == "closed" and (view := view_of(job)) is not None and view.state == ADOPTED
+    return job.state in ("closed", DELETED) and (view := view_of(job)) is not None and view.state == ADOPTED
 
 
 def linger_words(job: StoredJob) -> str:
@@ -145,7 +145,7 @@ def display_state(job: StoredJob) -> str:
     """Return the job's state, which is ``left`` if the job is orphaned."""
     if job.is_lingering:
         return LINGERING
-    if is_adopted(job):
+    if job.state != DELETED and is_adopted(job):
         return ADOPTED
     return "left" if job.state in ("opening", "assigning", "running") and not job.is_alive else job.state
 
@@ -231,7 +231,7 @@ def explain_job(stored: StoredJob, found: JobOnChain | None, problem: str = "") 
         return Explanation(explanation.summary, (Reason(LINGERING, f"It {linger_words(stored)}."),))
     if view is not None and not stored.is_alive and (words := detached_words(stored)):
         return Explanation(explain(replace(view, state=DETACHED)).summary, (Reason(DETACHED, f"It {words}"),))
-    if is_adopted(stored):
+    if stored.state != DELETED and is_adopted(stored):
         text = "A later script has continued it, with an entry and a budget of its own."
         return Explanation(explanation.summary, (Reason(ADOPTED, text),))
     if stored.state == DELETED:
