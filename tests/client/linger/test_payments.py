@@ -84,3 +84,17 @@ def test_earlier_spending_does_not_enlarge_the_first_voucher():
     fresh = AssignmentBudget(price=1, cap=80)
     adopted = AssignmentBudget(price=1, cap=880, allowed=800, received=800, verified=800, earlier=800)
     assert adopted.target_total(**unit) - 800 == fresh.target_total(**unit) == 10
+
+
+async def test_an_adopter_whose_wallet_is_emptied_asks_the_faucet_for_its_refill(world, monkeypatch):
+    async def faucet(access, receiver, amount):
+        await send_transaction(access, key_of(STRANGER), receiver, b"", value=amount)
+
+    monkeypatch.setattr(setup, "faucet", faucet)
+    world.contract = setup.Connected(world.chain).job_contract(Wallet(key_of(REQUESTER)))
+    await world.kind.next()
+    await world.call()
+    await world.spend(await world.contract.balance() - world.cost // 2)
+    job = world.kind.job
+    await job.lifecycle.refill(job.budget.free)
+    assert (await world.contract.job(1)).free == job.budget.free

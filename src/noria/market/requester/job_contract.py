@@ -128,7 +128,7 @@ class JobContract:
     until_draw_is_safe
         Awaited before opening a job with drawn miners; see `slots_to_wait`.
     fund
-        Awaited with the budget if the account lacks it just before the opening.
+        Tries to fill the account for a payment of this amount.
     """
 
     def __init__(
@@ -224,11 +224,16 @@ class JobContract:
             raise OpeningOverdue(f"{OPENING_MAY_COME} ({error})") from None
         return self._opened(result)
 
-    async def _funded_balance(self, plan: JobPlan) -> Wei:
+    async def fund(self, amount: int) -> Wei:
+        """Try to fill an account that has no more than `amount` wei, and return its balance."""
         balance = await self.balance()
-        if balance < plan.budget and self._fund is not None:
-            await self._fund(Wei(plan.budget))
-            balance = await self.balance()
+        if balance > amount or self._fund is None:
+            return balance
+        await self._fund(Wei(amount))
+        return await self.balance()
+
+    async def _funded_balance(self, plan: JobPlan) -> Wei:
+        balance = await self.fund(plan.budget)
         if balance < plan.budget:
             raise self._not_funded(plan, balance)
         return balance

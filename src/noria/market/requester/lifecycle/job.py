@@ -406,6 +406,7 @@ class JobLifecycle(Generic[A]):
             # A raise between the two requests makes this too small, never too large.
             caps = sum(row.cap for row in await self.chain.assignments(job.number))
             if (missing := self.budget.limit - job.free - caps) > 0:
+                await self.chain.fund(missing)
                 await self.chain.top_up(job.number, missing)
 
     def _set_total(self, total: int) -> None:
