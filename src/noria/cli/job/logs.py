@@ -68,7 +68,7 @@ def _follow(number: int | None, prefix: str, *, as_json: bool) -> bool:
                 has_lines = has_lines or bool(entry.unit)
                 _entry_output(entry).print(as_json=as_json)
         if detached_words(find_job(journal, stored.number)):
-            note("the job is detached: lines arrive only while a program waits for its results")
+            note("the job is detached: lines arrive only while its script runs")
     return has_lines
 
 

@@ -122,7 +122,7 @@ class CallLog:
         if not data.startswith(known):
             data = self._head[:offset] + data
             offset = 0
-            common = commonprefix([self._head, data])  # noqa: RUF071
+            common = commonprefix([self._head, data]) or b""  # noqa: RUF071
             self._start_again(common.rfind(b"\n") + 1)
         if offset > self._position:
             self._note(after_gap(data), b"...")
