@@ -12,7 +12,15 @@ import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import FileNotWritten, NativeExecutor, OutOfFuel, ProgramFailed, UnencodableValue
+from noria import (
+    FileNotSent,
+    FileNotWritten,
+    NativeExecutor,
+    OutOfFuel,
+    ProgramFailed,
+    SandboxWarning,
+    UnencodableValue,
+)
 from noria.native.client.local import LocalJob
 from noria.native.client.retries.record import AttemptRecord
 from tests.native.jails import require_jail
@@ -66,6 +74,37 @@ def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
     with local(retries=1, checkpoint="state", files=["state"]) as executor:
         future = executor.submit(spell, "xyz")
     assert (future.result(), future.checkpoint, Path("state").read_text()) == ("abz", None, "ab")
+
+
+@pytest.mark.filterwarnings("ignore:an earlier executor")
+def test_a_later_run_continues_from_the_checkpoint_unless_the_call_has_changed():
+    def run(**env):
+        with local(resume="run", changed="rerun") as executor:
+            return executor.options(checkpoint="state", env=env).submit(spell, "a")
+
+    assert isinstance(run().exception(), ValueError)
+    assert run(MODE="other").log == "found ''\n"
+    assert run(MODE="other").result() == "a"
+    assert run(MODE="other").is_reused
+
+
+def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsys):
+    def start(variable, file):
+        if not Path("state").exists():
+            print("once")
+            Path("state").write_text(f"{os.environ.get(variable[::-1])} {Path(file[::-1]).exists()}")
+            os._exit(1)
+        return Path("state").read_text()
+
+    monkeypatch.setenv("RATE", "1")
+    Path("first.pt").write_text("weights")
+    with (
+        pytest.warns((SandboxWarning, FileNotSent), match="RATE|first") as caught,
+        local(retries=1, checkpoint="state", logs=True) as executor,
+    ):
+        future = executor.submit(start, "ETAR", "tp.tsrif")
+    assert (future.result(), future.log, len(caught)) == ("None False", "once\n", 2)
+    assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == ["once", "follows]"]
 
 
 @pytest.mark.parametrize("mode", ["w", "wb", "r+b", "a"])

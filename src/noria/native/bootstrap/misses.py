@@ -16,6 +16,7 @@ from types import FrameType
 from typing import Any, Final, NoReturn
 
 from noria.native.bootstrap.references import FOLDER
+from noria.native.bootstrap.saves import CHECKPOINT
 
 HOLE: Final = "hole"
 """The call used a value that did not travel."""
@@ -87,6 +88,10 @@ def note(kind: str, name: str, reason: str = "") -> None:
         _noted.add((kind, name))
         with FILE.open("a") as file:
             print(json.dumps([kind, name[:TEXT_MAX], reason[:TEXT_MAX]]), file=file)
+        if CHECKPOINT:
+            # The attempt may be killed, and its checkpoint would still hold the effect.
+            with suppress(OSError):
+                _report({(kind, name[:TEXT_MAX], reason[:TEXT_MAX])})
 
 
 @contextmanager
