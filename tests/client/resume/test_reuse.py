@@ -156,6 +156,19 @@ def test_closures_of_one_name_keep_their_own_results(counts):
         for _ in range(3):
             with pytest.raises(RunChanged):
                 executor.submit(adder(3), 0)
+    with sandbox(changed="keep") as executor, pytest.raises(RunChanged, match="could mix them up"):
+        executor.submit(adder(2), 0)
+
+
+def test_a_view_shares_the_folder_and_only_its_environment_is_a_change(counts):
+    with native() as executor:
+        list(executor.map(scaled, [1, 2, 3]))
+    with native() as executor:
+        with executor.options(time_limit="5m") as view:
+            assert (view.submit(scaled, 1).result(), list(view.map(scaled, [2, 4]))) == (2, [4, 8])
+        with pytest.raises(RunChanged, match="env"):
+            executor.options(env={"MODE": "fast"}).submit(scaled, 3)
+    assert counts() == (2, 4)
 
 
 @both

@@ -9,6 +9,7 @@ from typing import Any
 
 from noria.client.graph.dependant import DependantFuture
 from noria.client.resume.future import ReusedFuture
+from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.reader import Reader
 from noria.client.resume.run import Run
 from noria.client.resume.tables import KeyedCall
@@ -43,12 +44,13 @@ class ResumedFunction:
         """Count a call, and return its key and fingerprint."""
         digest, fingerprint = self.identity.call(*arguments)
         folder = files.folder.id if files is not None and files.folder.entries else b""
-        key = self.run.next_key(blake3(self._digest + digest + folder))
+        key = self.run.next_key(self._digest, blake3(self._digest + digest + folder), fingerprint)
         return KeyedCall(self._digest, digest, key, fingerprint)
 
     def unkeyed(self) -> KeyedCall:
         """Return a stand-in for a call that cannot be sent."""
-        return KeyedCall(self._digest, b"", self.run.next_key(self._digest), self._fingerprint)
+        key = self.run.next_key(self._digest, self._digest, Fingerprint({}))
+        return KeyedCall(self._digest, b"", key, self._fingerprint)
 
     def reused(
         self, call: KeyedCall, values: Sequence[object], kind: type[Future[Any]]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 import weakref
-from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
@@ -32,6 +31,8 @@ if TYPE_CHECKING:
     from noria.market.requester.status import JobView
 
 CHANGES_MAX: Final = 5
+KEEP: Final = ', or changed="keep" if their results are still right'
+NO_KEEP: Final = '. "keep" could mix them up, because only code or variables tell some of them apart'
 
 
 class Run:
@@ -80,7 +81,9 @@ class Run:
         self.checks = Checks(self.folder, policy)
         self.tally = Tally(os.fspath(resume))
         weakref.finalize(self, self.tally.say)
-        self.outputs = files.output and Outputs(files.output, self.tables, replaces_all=changed == "rerun")
+        self.outputs: Outputs | None = None
+        if files.output is not None:
+            self.outputs = Outputs(files.output, self.tables, replaces_all=changed == "rerun")
         self.samples = Samples(self.folder.id, is_seeded=streams.is_seeded)
         self.values = StoredValues(self.tables, self.checks, self.outputs, self.tally, self.samples)
         self.withdraw: Callable[[bytes], object] | None = None
@@ -92,7 +95,8 @@ class Run:
         self._salt = salt if streams.is_seeded else self.folder.fact("salt", salt)
         self._owner = os.getpid()
         self._lock = threading.Lock()
-        self._counts: Counter[bytes] = Counter()
+        self._counts: dict[bytes, tuple[int, bytes]] = {}
+        """By a call's digest: how often it came, and its first fingerprint."""
         self._functions: set[bytes] = set()
         self._refusals: dict[bytes, str] = {}
         self._is_interrupted = False
@@ -113,15 +117,18 @@ class Run:
         # The name of a lambda does not say whether it is the same function.
         is_checked = self.changed is None and function not in self._functions and "<lambda>" not in name
         if is_checked and (former := self.tables.replaced_version(function, fingerprint)):
-            raise RunChanged(self._change(name, fingerprint, former))
+            raise RunChanged(self._change(name, function, fingerprint, former))
         self._functions.add(function)
         self.tables.add_version(function, fingerprint)
 
-    def next_key(self, call: bytes) -> bytes:
+    def next_key(self, function: bytes, call: bytes, fingerprint: Fingerprint) -> bytes:
         """Return a key that covers a call's digest, and how often that came before."""
         with self._lock:
-            self._counts[call] += 1
-            return blake3(b"%b %d" % (call, self._counts[call]))
+            count, first = self._counts.get(call, (0, fingerprint.digest))
+            self._counts[call] = count + 1, first
+        if first != fingerprint.digest:
+            self.tables.add_variants(function)
+        return blake3(b"%b %d" % (call, count + 1))
 
     def stream(self, call: KeyedCall) -> bytes:
         """Return the key of a call's random stream. It must not depend on which other calls run."""
@@ -134,10 +141,12 @@ class Run:
         if self.changed == "rerun" or (call.earlier is not None and self._is_progress(call.earlier)):
             return
         call.earlier = next(filter(self._is_progress, rows), None)
-        if call.earlier is not None and self.changed is None:
-            # The call is counted, so it would pass for a new one if the user simply tried again.
-            self._refusals[call.function] = self._change(name, call.fingerprint, call.earlier.fingerprint)
-            raise RunChanged(self._refusals[call.function])
+        if call.earlier is None or (self.changed == "keep" and not self.tables.has_variants(call.function)):
+            return
+        message = self._change(name, call.function, call.fingerprint, call.earlier.fingerprint)
+        # The call is counted, so it would pass for a new one if the user simply tried again.
+        self._refusals[call.function] = message
+        raise RunChanged(message)
 
     def place(self, seed: bytes) -> Path:
         """Return the folder for the failed attempts of a native unit."""
@@ -169,11 +178,11 @@ class Run:
         """Return False for a call that has only failed, so that its function may be corrected."""
         return row.is_paid or any(self.place(row.seed).glob("checkpoint-*"))
 
-    def _change(self, name: str, fingerprint: Fingerprint, former: bytes) -> str:
+    def _change(self, name: str, function: bytes, fingerprint: Fingerprint, former: bytes) -> str:
         changes = fingerprint.changes(self.tables.fingerprint(former))
+        keep = NO_KEEP if self.tables.has_variants(function) else KEEP
         more = f" and {len(changes) - CHANGES_MAX:,} more" * (len(changes) > CHANGES_MAX)
         return (
             f"{self.folder.path} has calls of {name} from before a change to "
-            f'{", ".join(changes[:CHANGES_MAX])}{more}: pass changed="rerun" to run them again, or '
-            'changed="keep" if their results are still right'
+            f'{", ".join(changes[:CHANGES_MAX])}{more}: pass changed="rerun" to run them again{keep}'
         )

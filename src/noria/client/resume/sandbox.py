@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -84,7 +84,11 @@ class SandboxTier:
 
     def code(self, sent: Call) -> Code:
         """Label classes by their names in the unit, and the code for pickles by its step numbers."""
-        groups = {"class": sent.classes, "table": sent.tables, "function": sent.code.function}
+        groups: dict[object, Mapping[Any, object]] = {
+            "class": sent.classes,
+            "table": sent.tables,
+            "function": sent.code.function,
+        }
         return {
             f"{group} {label}": one
             for group, members in (*groups.items(), *enumerate(sent.code.arguments))

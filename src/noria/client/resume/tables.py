@@ -31,6 +31,7 @@ create table if not exists calls (
 create index if not exists calls_of_function on calls (function, is_paid);
 create table if not exists results (id integer primary key, finished blob);
 create table if not exists versions (function blob, fingerprint blob, primary key (function, fingerprint));
+create table if not exists variants (function blob primary key);
 create table if not exists shared (digest blob primary key, value blob);
 create table if not exists outputs (name text primary key, key blob, digest blob, unit blob);
 """
@@ -143,6 +144,15 @@ class Tables:
         row = function, fingerprint.digest
         if not self.query("select 1 from versions where function = ? and fingerprint = ?", *row):
             self.write(("insert or ignore into versions values (?, ?)", [row]), _sharing({fingerprint}))
+
+    def has_variants(self, function: bytes) -> bool:
+        """Return whether one run has made equal calls with different fingerprints, as closures do."""
+        return bool(self.query("select 1 from variants where function = ?", function))
+
+    def add_variants(self, function: bytes) -> None:
+        """Note that a function has variants."""
+        if not self.has_variants(function):
+            self.write(("insert or ignore into variants values (?)", [(function,)]))
 
     def add_legend(self, digest: bytes, legend: Legend) -> None:
         """Store a legend under a digest."""
