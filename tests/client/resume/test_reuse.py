@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 import warnings
+from concurrent.futures import as_completed, wait
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -104,6 +105,8 @@ def test_calls_are_reused_however_they_are_grouped_and_ordered(make, counts):
     assert (first.is_reused, again.is_reused, again.cost) == (False, True, 0)
     assert (again.result(), again.log, again.fuel) == (18, "scaling\n", first.fuel)
     assert again.receipt.unit_id == first.receipt.unit_id
+    assert wait([first, again]).done == set(as_completed([first, again])) == {first, again}
+    assert (again.cancel(), again.stop(), again.exception()) == (False, False, None)
     assert "scaled(9)" in again._repr_html_()
 
 

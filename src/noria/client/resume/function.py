@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import Future
-from functools import partial
 from typing import Any
 
 from noria.client.graph.dependant import DependantFuture
@@ -65,4 +64,4 @@ class ResumedFunction:
             return failed
         if reused is None:
             return None
-        return ReusedFuture(reused, partial(self.reader.tier.receipt, self.name, reused.result))
+        return ReusedFuture(reused, self.reader.tier, self.name)

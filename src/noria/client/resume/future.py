@@ -2,15 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Mapping
+from contextlib import nullcontext
+from typing import Any, Final
 
 from noria.client.files.output import FilesOnDisk
 from noria.client.notebook.futures import ShownFuture
 from noria.client.resume.reuse import Reused
+from noria.client.resume.tier import Tier
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
 from noria.work.units.logs import marked
+
+
+class _NoLock(nullcontext[None]):
+    """Replaces the condition of a future that never changes, which would double its size."""
+
+    def acquire(self) -> None:
+        """Do nothing. `concurrent.futures.wait` calls this."""
+
+    release = acquire
+
+
+_NO_LOCK: Final[Any] = _NoLock()
 
 
 class ReusedFuture(ShownFuture[Any]):
@@ -21,19 +35,21 @@ class ReusedFuture(ShownFuture[Any]):
     attempts = 0
     checkpoint = None
 
-    def __init__(self, reused: Reused, receipt: Callable[[], object]) -> None:
+    def __init__(self, reused: Reused, tier: Tier, name: str) -> None:
         super().__init__()
         self._reused = reused
-        self._receipt = receipt
+        self._tier = tier
+        self._name = name
         self.fuel = reused.result.fuel
         self.seconds = reused.result.seconds
         self.paths = reused.paths
         self.set_result(reused.value)
+        self._condition = _NO_LOCK
 
     @property
     def receipt(self) -> object:
         """The receipt of the unit that ran the call."""
-        return self._receipt()
+        return self._tier.receipt(self._name, self._reused.result)
 
     @property
     def log(self) -> str:
