@@ -27,6 +27,8 @@ def scaled(x):
     return SCALE * x
 def shifted():
     return SHIFT
+def closure(k):
+    return lambda: k * SHIFT
 def uses_alpha(x):
     import alpha
 """
@@ -114,6 +116,16 @@ def test_a_map_keeps_its_functions_state_and_sees_that_of_later_items(tier, lab)
     identity.refresh()
     assert identity.call((1,), {}) == plain
     assert identity.call((lab.Point,), {}) != identify(tier, lab.scaled, lab.Point)
+
+
+@on_both_tiers
+def test_closures_among_the_arguments_have_keys_of_their_own(tier, lab):
+    one, two, again = (identify(tier, repr, [lab.closure(k)]) for k in (1, 2, 1))
+    assert one == again
+    assert one[0] != two[0]
+    lab.SHIFT = 2
+    key, fingerprint = identify(tier, repr, [lab.closure(1)])
+    assert (key, fingerprint.changes(one[1])) == (one[0], ["the global identity_lab.SHIFT"])
 
 
 @on_both_tiers

@@ -64,7 +64,8 @@ class Identity(Protocol):
         """Return the digest of a call's arguments, and its fingerprint. It raises the errors of ``submit``.
 
         The digest also covers the arguments of a `functools.partial` and the object of a method. Functions
-        and classes count in it by their names, and in the fingerprint by their contents.
+        and classes count in it by their names, and in the fingerprint by their contents. Lambdas and
+        closures among the arguments count in both by their contents.
         """
 
     def refresh(self) -> None:
@@ -98,6 +99,11 @@ def digest_of(value: Any) -> bytes:
 def part_name(kind: str, module: object, name: object) -> str:
     """Return the name of the part for a function, class or global."""
     return f"the {kind} {name}" if module == "__main__" else f"the {kind} {module}.{name}"
+
+
+def is_unnamed(part: str) -> bool:
+    """Whether a part is that of a lambda or a closure. As an argument, its name does not say which it is."""
+    return "<lambda>" in part or "<locals>" in part
 
 
 def seed_of(streams: RandomStreams) -> Fingerprint:

@@ -20,6 +20,7 @@ from noria.client.resume.identity.fingerprint import (
     STRUCTURE,
     Parts,
     digest_of,
+    is_unnamed,
     part_name,
 )
 from noria.client.resume.identity.sources import Layout, is_salted, syntax_of
@@ -90,13 +91,20 @@ class Outline:
             parts[owner].append((content.digest, [self._names[one] for one in content.references]))
             if owner != KEY:
                 parts[STRUCTURE].append(owner)
-        self._data = digest_of((parts.pop(KEY, []), [self._names[one] for one in roots]))
+        unnamed = [parts[part] for part in self._held(roots) if is_unnamed(part)] if below else []
+        self._data = digest_of((parts.pop(KEY, []), [self._names[one] for one in roots], unnamed))
         parts.pop(BUNDLE, None)
         self.fingerprint = parts.fingerprint()
 
     def key(self, last: Content) -> bytes:
         """Hash the callable or the arguments. Any value with the references of the first can be given."""
         return digest_of((self._data, last.digest))
+
+    def _held(self, roots: tuple[int, ...]) -> list[str]:
+        """Return the parts that the key refers to."""
+        data = (content for number, content in self._contents.items() if self._owners[number] == KEY)
+        numbers = set(roots).union(*(content.references for content in data))
+        return sorted({self._owners[number] for number in numbers})
 
     def _content(self, step: Step, encodings: Encodings, made: object) -> Content:
         kind = step[0]

@@ -17,9 +17,11 @@ from noria.client.resume.identity.fingerprint import (
     ENV,
     INITIALIZER,
     NORIA,
+    STRUCTURE,
     Fingerprint,
     Parts,
     digest_of,
+    is_unnamed,
     seed_of,
 )
 from noria.client.resume.identity.plain import plain
@@ -27,7 +29,7 @@ from noria.native.bootstrap import misses
 from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.functions import PYTHON, name_of
-from noria.native.client.identity.images import bytes_digest, fingerprint_of, value_of
+from noria.native.client.identity.images import bytes_digest, fingerprint_of, name_of_code, value_of
 from noria.native.client.identity.writer import code_digest
 from noria.native.client.image import stages
 from noria.native.client.image.build import Builder, Image
@@ -123,9 +125,7 @@ class NativeIdentity:
         """Return the digest of a call's arguments, and its fingerprint."""
         found = plain(args, kwargs)
         if found is None:
-            parcel = self._pickled(args, kwargs)
-            digest, roots = value_of(parcel)
-            return blake3(self._function.digest + digest), self._fingerprint_with(parcel, roots)
+            return self._read(self._pickled(args, kwargs))
         fingerprint = self._plain.get(found.has_numpy)
         if fingerprint is None or self._computes_names:
             fingerprint = self._fingerprint_with(self._pickled(args, kwargs), [])
@@ -136,6 +136,13 @@ class NativeIdentity:
         """Let the next calls read the code among their arguments again."""
         self._current.clear()
         self._plain.pop(True, None)
+
+    def _read(self, parcel: Parcel) -> tuple[bytes, Fingerprint]:
+        digest, roots = value_of(parcel)
+        fingerprint = self._fingerprint_with(parcel, roots)
+        if unnamed := list(filter(is_unnamed, map(name_of_code, roots))):
+            digest += digest_of([fingerprint.parts.get(part) for part in (*unnamed, STRUCTURE)])
+        return blake3(self._function.digest + digest), fingerprint
 
     def _builder(self) -> Builder:
         builder = copy.copy(self._identities.builder)

@@ -89,7 +89,7 @@ def _read_value(parcel: Parcel) -> Value:
     roots = {node: parcel.roots[node.arguments[0]] for node in graph.nodes if node.maker == SENT}
     for node in roots:
         node.arguments = ()
-    writer = Writer({node: _name_of_code(root) for node, root in roots.items()})
+    writer = Writer({node: name_of_code(root) for node, root in roots.items()})
     writer.write("", graph.values[0])
     _write_the_rest(writer, graph)
     return Value(digest_of(dict(writer.parts)), [roots[node] for node in writer.nodes if node in roots])
@@ -104,7 +104,7 @@ def _read_image(image: Image, roots: Sequence[Any]) -> Fingerprint:
     graph.nodes = [node for node in graph.nodes if node not in ends]
     code = [meaning_of(one) for end in graph.values for one in end.arguments[0]]
     owners = {
-        node: _name_of_code(original)
+        node: name_of_code(original)
         for node, original in zip(code, reach.code, strict=True)
         if type(node) is Node and node.maker in (MAKE_FUNCTION, MAKE_CLASS)
     }
@@ -240,7 +240,8 @@ def _module_name(module: Node) -> str:
     return str(module.arguments[0]["__name__"])
 
 
-def _name_of_code(value: Any) -> str:
+def name_of_code(value: Any) -> str:
+    """Return the part of a function or class, and a name for any other root of a parcel."""
     if issubclass(type(value), CODE):
         kind = "class" if issubclass(type(value), type) else "function"
         return part_name(kind, module_of(value), getattr(value, "__qualname__", ""))
