@@ -1,6 +1,6 @@
 """Latency and throughput of a local market, compared with Dask, Ray and a process pool.
 
-    python -m benchmarks.compute.market [--quick] [--record] [--only latency|peers|long|start|cpu]
+    python -m benchmarks.compute.market [--quick] [--record] [--only latency|peers|long|start|second|cpu]
 
 The network has two miners with one worker each, so all executors use the same two cores. Dask and Ray neither
 sandbox functions nor verify results. `make bench` installs them; the benchmark skips them if they are
@@ -28,6 +28,7 @@ from typing import Any, Final
 
 from benchmarks.compute.executor import trivial, work
 from benchmarks.first_result import measure_imports, measure_scripts, start_script
+from benchmarks.second_script import measure_second_script
 from noria import Executor, LocalExecutor
 from noria.primitives.amounts import format_amount
 
@@ -274,7 +275,7 @@ def main() -> None:
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
-    parser.add_argument("--only", choices=("latency", "peers", "long", "start", "cpu"))
+    parser.add_argument("--only", choices=("latency", "peers", "long", "start", "second", "cpu"))
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
 
@@ -283,6 +284,12 @@ def main() -> None:
         with network(4) as folder:
             scripts = measure_scripts(Path(folder), 1 if arguments.quick else 5)
         publish("market-start", [imports, scripts], [], record=arguments.record)
+        if arguments.only:
+            return
+    if arguments.only == "second" or (arguments.only is None and find_spec("distributed")):
+        with network(4) as folder:
+            second = measure_second_script(Path(folder), 1 if arguments.quick else 10)
+        publish("market-second", [second], [], record=arguments.record)
         if arguments.only:
             return
     share = 20 if arguments.quick else 1
