@@ -1,16 +1,19 @@
 """The money rules of a detached job. Each finished call is charged once, whatever happens."""
 
 import itertools
+import math
 import shutil
 from concurrent.futures import CancelledError
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
+from noria.client.job import recovery
 from noria.market.miner import assignment as miners_assignment
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
-from noria.market.requester.errors import JobClosed, JobStalled
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import job as lifecycle
 from noria.native.client import assignment
@@ -19,7 +22,8 @@ from noria.native.client.detached.book import OrderBook, OrderBookError
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
-from tests.market.lifecycle.world import Native, a_world
+from tests.contracts.market import REQUESTER, key_of
+from tests.market.lifecycle.world import ACCOUNT, Native, a_world
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.requester.fakes import content_of
 from tests.native.detached.world import COST, LIMIT, DyingDatabase, Group, until
@@ -121,11 +125,12 @@ async def test_a_client_that_dies_at_any_write_pays_once_and_bans_nobody(group):
 
 @pytest.mark.parametrize(("moment", "orders", "voucher"), [(2, 0, 0), (4, 1, 0), (6, 1, LIMIT)])
 async def test_a_full_disk_sends_no_order_voucher_or_acknowledgement(group, moment, orders, voucher):
+    group.final_block = 0
     await group.start(1)
     async with group.client([0]) as client:
         DyingDatabase(client.book, moment, lambda: None)
         if voucher:
-            await client.can_leave()
+            await client.is_kept_by("not final")
             group.finish()
         await client.ended()
     assert isinstance(client.errors[0], OrderBookError)
@@ -161,6 +166,8 @@ async def test_you_cannot_leave_until_budget_window_and_finality_allow_it(group,
         group.final_block = None
         await client.can_leave()
         assert (client.held.calls, client.held.waiting) == (3, 0)
+    group.final_block = 0
+    assert (await group.detach(range(4))).calls == 3
 
 
 async def test_a_full_miner_is_prepaid_only_for_the_calls_that_it_takes(group, monkeypatch):
@@ -198,13 +205,15 @@ async def test_a_process_that_was_cut_off_collects_even_after_the_deadline(group
         await group.released(2)
         await client.is_kept_by("does not answer")
         if is_late:
+            await group.stop(0)
+            await group.miners[0].start()
             group.pass_deadline()
             await until(lambda: group.sides()[0].closing)
         client.cable.is_plugged = True
         await client.until(lambda: len(client.results) == 2)
         group.finish()
         await client.has_all()
-    assert len(group.budgets) == 1 + is_late
+    assert group.budgets == [10 * LIMIT, 10 * LIMIT - 2 * COST][: 1 + is_late]
     assert await group.charged() == 4
 
 
@@ -242,10 +251,34 @@ async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing
     assert await group.charged() == len(group.machines[0].runs) == 1
 
 
+async def test_job_recovery_leaves_the_job_alone_until_its_deadline(group, monkeypatch):
+    await group.start(1)
+    await group.detach([0])
+    await group.stop(0)
+    wallet = SimpleNamespace(key=key_of(REQUESTER), address=ACCOUNT)
+    monkeypatch.setattr(recovery, "time", SimpleNamespace(time=lambda: math.inf))
+    for state in ("ASSIGNED", "CLOSING"):
+        await recovery.close_orphaned_jobs(group.world.chain, wallet, group.world.journal, True)
+        assert await group.state() == state
+        group.pass_deadline()
+
+
+async def test_a_spent_budget_fails_the_remaining_calls_and_closes_the_job(group):
+    await group.start(1)
+    group.finish()
+    async with group.client(range(3), budget=LIMIT + COST) as client:
+        await client.ended()
+    assert (list(client.results), type(client.errors[2])) == ([0, 1], BudgetSpent)
+    assert (await group.state(), await group.charged()) == ("CLOSING", 2)
+
+
 async def test_a_lost_journal_loses_nothing(group, tmp_path):
     await group.start(1)
     await group.detach(range(2))
     with closing(JobJournal(tmp_path / "new.sqlite")) as group.world.journal:
+        async with group.client() as brief:
+            pass
+        assert (group.world.journal.jobs()[0].state, int(brief.held.prepaid)) == ("detached", 2 * LIMIT)
         await group.collect(range(2))
         assert (len(group.budgets), await group.charged()) == (1, 2)
 

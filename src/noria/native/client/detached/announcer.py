@@ -41,6 +41,8 @@ class Announcer:
         elif held.can_leave:
             if self._announced != (view.job, view.units):
                 self._write("\n".join(leaving_lines(view.job, held, self._clock())))
+                if view.failed:
+                    self._write(f"No miner could take {view.failed:,} further calls: their errors say why.")
             self._announced = view.job, view.units
         elif self._announced is not None:
             if held.waiting or self._announced != (view.job, view.units):

@@ -20,7 +20,7 @@ from noria.market.messages import (
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.native.client.assignment import NativeAssignment
+from noria.native.client.assignment import RETRY_SECONDS, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
 from noria.primitives.addresses import checksum_address
@@ -86,6 +86,12 @@ class PrepaidAssignment(NativeAssignment):
     def takes_calls(self) -> bool:
         """Whether the miner may get further calls now."""
         return self.channel.is_ready and not (self.is_closing or self.lacks_room)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the miner has its whole window, or keeps refusing. Its node may see a new cap late."""
+        is_refusing = self.lacks_room and self.blocked_seconds > 2 * RETRY_SECONDS
+        return is_refusing or 0 < self.window <= sum(each.is_sent for each in self.attempts.values())
 
     @property
     def is_prepaid(self) -> bool:

@@ -64,6 +64,8 @@ class JobRecord(msgspec.Struct, frozen=True):
         The time from its start to its deadline.
     earlier
         The wei that the folder's ended jobs have cost, including this one once it `is_over`.
+    final_caps
+        The caps in a final block, by assignment.
     """
 
     parked: ParkedJob
@@ -74,6 +76,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     machines: tuple[NativeOffer, ...]
     seconds: float
     earlier: int
+    final_caps: tuple[int, ...] = ()
     is_over: bool = False
 
 

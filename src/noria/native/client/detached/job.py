@@ -113,7 +113,6 @@ class DetachedJob:
         self._failed = 0
         self._lacks_money = False
         self._warned: set[str] = set()
-        self._final_caps: dict[PrepaidAssignment, int] = {}
         self._ticked_at = self._clock()
         self._seen_head = 0
         self._blockless_seconds = 0.0
@@ -125,6 +124,7 @@ class DetachedJob:
         self.lifecycle.park(self._has_orders)
         if record.parked.number:
             self.lifecycle.adopt(replace(record.parked, channels=self._book.channels()))
+            self.lifecycle.writer.detach()
         for nonce in list(waiters.units):
             self.want(nonce)
 
@@ -133,6 +133,8 @@ class DetachedJob:
         await self.lifecycle.run(self._watch_chain())
 
     def _has_orders(self) -> bool:
+        if not self.record.parked.number:
+            return False
         with suppress(OrderBookError):
             return self.is_superseded or bool(self._book.order_counts())
         return True
@@ -289,21 +291,22 @@ class DetachedJob:
                 dealer.give(unit, miner)
             else:
                 self._remove(unit)
-        elif any(each.is_closing or each.channel.is_over for each in self._assignments) and (
-            self._stalled_seconds < BLOCKED_SECONDS
-        ):
-            return  # A miner may have seen the deadline first. The next job then takes the call.
-        elif not fitting:
+            return
+        if any(dealer.can_pay(unit, each) for each in fitting):
+            return
+        self._lacks_money = self._lacks_money or bool(fitting)
+        has_lost_miner = any(each.is_closing or each.channel.is_over for each in self._assignments)
+        if has_lost_miner and self._stalled_seconds < BLOCKED_SECONDS:
+            return  # It may have seen the deadline first. The next job then takes the call.
+        if not fitting:
             self._fail(unit, no_machine(problems, 1))
-        elif not any(dealer.can_pay(unit, each) for each in fitting):
-            self._lacks_money = True
-            if not any(each.attempts for each in self._assignments):
-                price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
-                message = (
-                    f"no miner's share of the remaining budget covers the {exact_amount(price)} that the "
-                    "call reserves: run the script again, with a higher budget or a lower time limit"
-                )
-                self._fail(unit, BudgetSpent(message))
+        elif not any(each.attempts for each in self._assignments):
+            price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
+            message = (
+                f"no miner's share of the remaining budget covers the {exact_amount(price)} that the call "
+                "reserves: run the script again, with a higher budget or a lower time limit"
+            )
+            self._fail(unit, BudgetSpent(message))
 
     def _fund(self) -> None:
         """Raise each cap by exactly what it lacks, or by its part of the money that is left."""
@@ -320,11 +323,11 @@ class DetachedJob:
     async def _watch_chain(self) -> None:
         """Note which caps are final, and end at the deadline."""
         chain = self._around.chain
-        seen: dict[PrepaidAssignment, int] = {}
+        seen: tuple[int, ...] = ()
         seen_block = 0
         while True:
             await asyncio.sleep(CHAIN_SECONDS)
-            caps = {each: each.budget.cap for each in self._assignments}
+            caps = self._caps
             with suppress(ChainAccessError):
                 head = await chain.head()
                 if caps and head.timestamp >= self.record.parked.plan.deadline:
@@ -332,8 +335,17 @@ class DetachedJob:
                 if caps != seen or self.lifecycle.problem:
                     seen = caps
                     seen_block = head.number
-                elif caps != self._final_caps and await chain.access.finalised_number() >= seen_block:
-                    self._final_caps = caps
+                elif any(caps) and not self._is_final and await chain.access.finalised_number() >= seen_block:
+                    self.record = replace(self.record, final_caps=caps)
+                    self._book.save_job(self.record)
+
+    @property
+    def _caps(self) -> tuple[int, ...]:
+        return tuple(each.budget.cap for each in self._assignments)
+
+    @property
+    def _is_final(self) -> bool:
+        return self._caps == self.record.final_caps
 
     def _watch(self) -> None:
         seconds = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at)
@@ -360,6 +372,7 @@ class DetachedJob:
             self._stalled_seconds += seconds
         # Only after this time without a block does the job know that its own machine is offline.
         patience = max(self.lifecycle.config.patience, 0 if answering else 2 * BLOCK_SECONDS_MAX)
+        patience += self._around.chain.confirmation_wait_seconds
         if (
             self._stalled_seconds > patience
             or self._blockless_seconds > self.record.seconds + OFFLINE_SECONDS
@@ -417,13 +430,11 @@ class DetachedJob:
             )
         if absences := self.absences():
             return absences[0]
-        if self._waiting or any(each.lacks_room for each in self._assignments):
+        if unplaced and any(each.is_full for each in self._assignments):
             return f"{unplaced:,} calls wait for room at the miners"
-        if not all(each.is_prepaid for each in self._assignments):
+        if self._waiting or not all(each.is_prepaid for each in self._assignments):
             return self.lifecycle.problem or "calls, files and vouchers are on their way to the miners"
-        if any(
-            each.attempts and each.budget.cap > self._final_caps.get(each, 0) for each in self._assignments
-        ):
+        if self._units and not self._is_final:
             return "the job's payments are not final yet"
         return ""
 
@@ -434,6 +445,7 @@ class DetachedJob:
         counts += map(len, self._unrestored.values())
         unplaced = max(0, len(self._units) - sum(counts))
         advances = [max(0, each.budget.allowed - each.budget.received) for each in self._assignments]
+        limits = (unit.call.seconds for unit in self._units.values())
         detached = DetachedView(
             folder=self._around.folder,
             deadline=self.record.parked.plan.deadline,
@@ -443,7 +455,7 @@ class DetachedJob:
             prepaid=str(sum(advances)),
             largest=str(max(advances, default=0)),
             earlier=str(self.record.earlier),
-            longest_seconds=max(map(queue_seconds, self._assignments), default=0.0),
+            longest_seconds=max([0.0, *map(queue_seconds, self._assignments), *limits]),
             obstacle="the client has left" if self.lifecycle.ended.is_set() else self._obstacle(unplaced),
         )
         done = sum(each.done for each in view.assignments)

@@ -164,9 +164,13 @@ class DetachedRunner:
         if self._is_cancelled:
             raise JobClosed("the job was cancelled: start a new executor to run its calls")
         self.error = None
+        deadlines = 0
         while (job := await self._next_job()) is not None:
             self.job = job
             if self._is_ending:
+                if job.lifecycle.number:
+                    with suppress(JobError, JournalError):
+                        await job.lifecycle.open()  # Its last snapshot needs the assignments.
                 job.lifecycle.end()
             with self._guard(job.lifecycle.config):
                 await job.run()
@@ -183,6 +187,9 @@ class DetachedRunner:
                 raise job.error
             if not (job.is_superseded or await self._has_expired(job)):
                 self._is_cancelled = True
+                raise job.error
+            deadlines += not job.is_superseded
+            if deadlines > 1:
                 raise job.error
 
     async def _next_job(self) -> DetachedJob | None:

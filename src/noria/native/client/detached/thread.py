@@ -186,8 +186,9 @@ class DetachedThread(NativeJobThread):
             raise TimeoutError(f"you cannot leave yet: {reason}") from None
 
     def _can_leave(self) -> bool:
-        if (job := self._detached.running) is not None and job.refusal is not None:
-            raise job.refusal
+        if (job := self._detached.running) is not None and (refusal := job.refusal) is not None:
+            job.refusal = None
+            raise refusal
         self._announce()
         if self._detached.is_idle:
             return not self._later_calls()
