@@ -38,7 +38,7 @@ def logs(
     ] = False,
     json_output: JsonOption = False,
 ) -> None:
-    """Print the beginning of each finished unit's log. The logs of a confidential job are not stored."""
+    """Print the beginning of each unit's log. The logs of a confidential job are not stored."""
     from noria.native.client.reports import without_reports
 
     if follow and _follow(number, _prefix(unit), as_json=json_output):
