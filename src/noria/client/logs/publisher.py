@@ -21,7 +21,10 @@ if TYPE_CHECKING:
     from noria.client.network_futures import AnyNetworkFuture
     from noria.market.requester.units import WorkUnit
 
-PUBLISH_SECONDS: Final = 0.25
+PAUSE_SECONDS_MIN: Final = 0.25
+PAUSE_SECONDS_MAX: Final = 0.75
+CORE_SHARE: Final = 0.01
+"""Between these bounds, the thread pauses long enough to use only this share of a core."""
 LABEL_LENGTH_MAX: Final = 80
 _NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
 
@@ -137,8 +140,10 @@ class LogPublisher:
 
     def _run(self) -> None:
         while True:
+            begin = time.thread_time()
             self.flush()
-            time.sleep(PUBLISH_SECONDS)
+            pause_seconds = (time.thread_time() - begin) / CORE_SHARE
+            time.sleep(min(max(PAUSE_SECONDS_MIN, pause_seconds), PAUSE_SECONDS_MAX))
             with self.lock:
                 if not self._due:
                     self._has_thread = False
