@@ -317,6 +317,28 @@ def test_a_checkpoint_goes_to_a_changed_function_only_on_request(set_scale):
     assert not run(changed="rerun").is_reused
 
 
+def test_undoing_a_change_does_not_inherit_the_other_version_s_checkpoint(set_scale):
+    def train():
+        with Path("state").open("a") as file:
+            file.write(str(SCALE))
+        raise ValueError
+
+    def run(scale, **options):
+        set_scale(scale)
+        with native(checkpoint="state", **options) as executor:
+            future = executor.submit(train)
+        return future.checkpoint.read_text()
+
+    assert run(3) == "3"
+    assert run(4, changed="keep") == "34"
+    with pytest.raises(RunChanged, match="between two attempts"):
+        run(3)
+    assert run(3, changed="keep") == "343"
+    assert run(3, changed="rerun") == "3"
+    assert run(3) == "33"
+    assert run(4, changed="keep") == "334"
+
+
 def test_a_loop_of_executors_is_warned_of_equal_samples_but_a_repeated_cell_is_not(monkeypatch):
     def run(function):
         with sandbox() as executor, warnings.catch_warnings(action="error"):

@@ -137,7 +137,8 @@ class Run:
     def look_up(self, name: str, call: KeyedCall) -> None:
         """Find what earlier runs have left for a call, or raise `RunChanged`."""
         rows = self.tables.rows(call.key)
-        call.earlier = next((row for row in rows if row.fingerprint == call.fingerprint.digest), None)
+        equal = (row for row in rows if row.fingerprint == call.fingerprint.digest)
+        call.earlier = next((row for row in equal if not self.tables.is_mixed(row.seed)), None)
         if self.changed == "rerun" or (call.earlier is not None and self._is_progress(call.earlier)):
             return
         call.earlier = next(filter(self._is_progress, rows), None)
@@ -179,7 +180,7 @@ class Run:
         return row.is_paid or any(self.place(row.seed).glob("checkpoint-*"))
 
     def _change(self, name: str, function: bytes, fingerprint: Fingerprint, former: bytes) -> str:
-        changes = fingerprint.changes(self.tables.fingerprint(former))
+        changes = fingerprint.changes(self.tables.fingerprint(former)) or ["the code between two attempts"]
         keep = NO_KEEP if self.tables.has_variants(function) else KEEP
         more = f" and {len(changes) - CHANGES_MAX:,} more" * (len(changes) > CHANGES_MAX)
         return (

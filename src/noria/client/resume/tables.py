@@ -28,6 +28,7 @@ create table if not exists calls (
     key blob, fingerprint blob, function blob, result integer, position integer, seed blob, is_paid integer,
     primary key (key, fingerprint)
 );
+create table if not exists mixed (seed blob primary key);
 create index if not exists calls_of_function on calls (function, is_paid);
 create table if not exists results (id integer primary key, finished blob);
 create table if not exists versions (function blob, fingerprint blob, primary key (function, fingerprint));
@@ -165,6 +166,14 @@ class Tables:
         rows = [(call.key, call.fingerprint.digest, call.function, seed, is_paid) for call in calls]
         statement = "replace into calls values (?, ?, ?, null, 0, ?, ?)"
         self.write((statement, rows), _sharing({call.fingerprint for call in calls}))
+
+    def is_mixed(self, seed: bytes) -> bool:
+        """Return whether another version of its function has continued a unit from `begin`."""
+        return bool(seed and self.query("select 1 from mixed where seed = ?", seed))
+
+    def add_mixed(self, seed: bytes) -> None:
+        """Note that another version continues a unit."""
+        self.write(("insert or ignore into mixed values (?)", [(seed,)]))
 
     def end_prepayment(self, calls: Sequence[KeyedCall], seed: bytes) -> None:
         """Note that a unit from `begin` has failed or was withdrawn."""

@@ -47,11 +47,17 @@ class ResumedUnit:
         self._is_kept = any(old is not new for old, new in zip(begun, record.calls, strict=True))
         work = b"".join(call.key + call.fingerprint.digest for call in begun)
         seed = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
+        continued = {call.earlier.seed for call in record.calls if call.earlier is not None}
+        while run.tables.is_mixed(seed) and seed not in continued:
+            seed = blake3(seed)  # A fresh start must not find the other version's checkpoint or result.
+        self._is_kept |= run.tables.is_mixed(seed)
         record.seed = os.urandom(len(seed)) if record.problem else seed
         self.attempts = self._attempts(record.seed)
         self._take_over_prepayments()
         self._withdraw_replaced()
         if (self._is_prepaid or has_checkpoint) and not record.problem:
+            if self._is_kept:
+                run.tables.add_mixed(seed)
             run.tables.begin(begun, seed, is_paid=self._is_prepaid)
         if self._is_kept:
             record.calls = [replace(call, fingerprint=call.fingerprint | MIXED) for call in record.calls]
