@@ -13,6 +13,7 @@ from noria.client.job import recovery
 from noria.market.miner import assignment as miners_assignment
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
+from noria.market.requester.assignment.folder_sender import ChunkTransfer
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import job as lifecycle
@@ -351,3 +352,38 @@ async def test_a_damaged_book_is_named_and_leaves_the_job_open(group, tmp_path):
             await client.ended()
         assert isinstance(client.errors[0], OrderBookError), place
     assert await group.state() == "ASSIGNED"
+
+
+@pytest.mark.parametrize("is_same_process", [False, True])
+async def test_a_missing_input_file_does_not_forfeit_a_paid_result(
+    group, tmp_path, monkeypatch, is_same_process
+):
+    async def lacks_all(self, folder, **options):
+        await ask_miner(self, folder, **options)
+        return dict(folder.chunks)
+
+    def source(name):
+        return FolderSource(Folder([Entry("data", 4, (chunk,))]), {chunk: (tmp_path / name, 0)})
+
+    (tmp_path / "data").write_bytes(b"data")
+    chunk = blob_id(b"data")
+    await group.start(1)
+    await group.detach([0], folder=source("data"))
+    await group.detach([1])
+    group.finish()
+    await group.released(2)
+    await group.stop(0)
+    group.pass_deadline()
+    await group.miners[0].start()
+    (tmp_path / "data").rename(tmp_path / "moved")
+    ask_miner = ChunkTransfer.open
+    monkeypatch.setattr(ChunkTransfer, "open", lacks_all)
+    script = {"payload": b"the same code, with a comment", "folder": source("moved")}
+    async with group.client(collects=True) as client:
+        await client.until(lambda: client.book.result_count() and client.runner.job.is_empty)
+        if is_same_process:
+            client.submit([0], **script)
+            await client.has_all()
+    await group.collect([0, 1], **script)
+    assert await group.charged() == 2
+    assert "Restore the file" in group.warnings[0]

@@ -110,6 +110,8 @@ class DetachedJob:
         self._waiting: dict[NativeUnit, None] = {}
         self._withdrawn: dict[NativeUnit, Attempt] = {}
         self._unrestored: dict[Address, list[OpenOrder]] = {}
+        self._set_aside: dict[bytes, Attempt] = {}
+        """The paid calls of an earlier job whose files are missing. Their orders stay in the book."""
         self._failed = 0
         self._lacks_money = False
         self._warned: set[str] = set()
@@ -163,7 +165,7 @@ class DetachedJob:
 
     async def serve(self, assignment: PrepaidAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages."""
-        await session.run(NativeSession(assignment, session.connection, self._fail).exchange)
+        await session.run(NativeSession(assignment, session.connection, self._on_unreadable).exchange)
 
     def tick(self) -> float:
         """Deal the waiting calls, raise the caps, and check the time limits."""
@@ -190,6 +192,7 @@ class DetachedJob:
 
     def want(self, nonce: bytes) -> None:
         """Order a waiter's call, unless it has an open order."""
+        self._take_up(nonce)
         work = self._waiters.units[nonce]
         if (unit := self._units.get(nonce)) is None:
             unit = NativeUnit(work, split_input(work.parts[0].data)[0])
@@ -209,6 +212,7 @@ class DetachedJob:
 
     def withdraw(self, nonce: bytes) -> None:
         """Cancel a call. If its miner has finished it already, it is paid all the same."""
+        self._take_up(nonce)
         self.abandon(nonce)
         if (unit := self._units.get(nonce)) is not None:
             unit.is_over = True
@@ -225,6 +229,27 @@ class DetachedJob:
         del self._units[unit.call.nonce]
         self._waiting.pop(unit, None)
         self._withdrawn.pop(unit, None)
+
+    def _on_unreadable(self, unit: NativeUnit, error: Exception) -> None:
+        if not (unit.attempts and (attempt := unit.attempts[0]).is_kept):
+            self._fail(unit, error)
+            return
+        attempt.assignment.cancel(attempt)
+        self._remove(unit)
+        self._set_aside[unit.call.nonce] = attempt
+        miner = checksum_address(attempt.assignment.claimant.miner)
+        message = (
+            f"fetching a paid result needs its call's files: {error}. Restore the file and try again today, "
+            f"or give the result up with `noria job collect {self._around.folder} --forget {miner}`"
+        )
+        self._warn_once(self._around.notices.machine, message)
+        self._waiters.fail(unit.call.nonce, JobError(message))
+
+    def _take_up(self, nonce: bytes) -> None:
+        if (attempt := self._set_aside.pop(nonce, None)) is not None:
+            self._units[nonce] = attempt.unit
+            attempt.assignment.kept.add(attempt.unit.work.unit_id)
+            attempt.assignment.start(attempt.unit)
 
     def _fail(self, unit: NativeUnit, error: Exception) -> None:
         """End a call that no miner has."""
