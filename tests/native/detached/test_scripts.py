@@ -4,12 +4,14 @@ import json
 import signal
 import subprocess
 import sys
+import threading
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from noria import NativeExecutor, RunChanged
+from noria.native.client.retries.record import AttemptRecord
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.test_job_thread import _network  # noqa: F401
 from tests.node.networks import wait_for
@@ -122,3 +124,32 @@ def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
     assert "goes on: 6 calls" in output("job collect sweep")
     assert_one_line_error(noria("job", "collect", "sweep", "--forget", "0x" + "11" * 20), 2, "has no calls")
     assert "the rest is paid back" in output("job cancel")
+
+
+def test_leaving_waits_until_the_due_retries_are_ordered(monkeypatch):
+    def copy_slowly(*arguments):
+        # However long the copy takes, the program cannot leave.
+        copying.set()
+        may_go_on.wait(120)
+        copy(*arguments)
+
+    command = ["sh", "-c", "test -e state && sleep 500; echo 1 > new; mv new state; false"]
+    copying = threading.Event()
+    may_go_on = threading.Event()
+    copy = AttemptRecord._copy
+    monkeypatch.setattr(AttemptRecord, "_copy", copy_slowly)
+    monkeypatch.setattr("noria.native.client.detached.thread.QUIET_SECONDS", 0)
+    with NativeExecutor("18 NOR", **OPTIONS) as executor:
+        executor.options(retries=1, checkpoint="state").submit_command(command)
+        try:
+            assert copying.wait(120)
+            wait_for("the saved attempt", lambda: executor.stats().done, 120)
+            assert "retries" in executor.stats().detached.obstacle
+        except BaseException:
+            executor.shutdown(wait=False, stop_running=True)
+            raise
+        finally:
+            may_go_on.set()
+        executor.leave(timeout=120)
+    assert (executor.job.state, executor.stats().detached.calls) == ("parked", 1)
+    output("job cancel")

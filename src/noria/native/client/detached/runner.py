@@ -49,6 +49,7 @@ class DetachedRunner:
         self._woken = asyncio.Event()
         self._is_ending = False
         self._is_cancelled = False
+        self._is_collecting = False
         self.job: DetachedJob | None = None
         self.error: JobError | None = None
         self.is_idle = False
@@ -65,8 +66,13 @@ class DetachedRunner:
     def refresh(self) -> None:
         """Take a snapshot, and note its time in `viewed_at`."""
         if self.job is not None:
+            self._is_collecting = self.running is not None and self.job.is_collecting
             self._view = self.job.view()
         self.viewed_at = time.monotonic()
+
+    def may_have_ended(self, nonce: bytes) -> bool:
+        """Return whether a call's result may be on its way to the program. Any thread may call this."""
+        return self._is_collecting or nonce not in self._waiters.units
 
     @property
     def state(self) -> str:

@@ -33,7 +33,8 @@ from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.hiring import Hiring
 from noria.native.client.detached.job import Surroundings
 from noria.native.client.detached.option import BOOK
-from noria.native.client.detached.runner import DetachedRunner
+from noria.native.client.detached.runner import DetachedRunner, nonce_of
+from noria.native.client.future import NativeFuture
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import InvalidOption
@@ -61,6 +62,8 @@ class DetachedThread(NativeJobThread):
         self._collects = collects
         self._added_at = -math.inf
         self._maps: set[object] = set()
+        self._retriable: dict[object, bytes] = {}
+        """The latest nonce of each unfinished future that has retries."""
         self._announcer = Announcer(lambda text: self._threads.deliver(partial(say, text)))
         self._held = ExitStack()
         self._folder = open_folder(resume)
@@ -123,7 +126,14 @@ class DetachedThread(NativeJobThread):
     def add(self, unit: WorkUnit, owner: AnyNetworkFuture, *, is_bounded: bool = False) -> None:
         """Queue a unit. See `JobThread.add`."""
         self._added_at = time.monotonic()
-        super().add(unit, owner, is_bounded=is_bounded)
+        if isinstance(owner, NativeFuture) and owner.series is not None and owner.series.retries:
+            self._retriable[owner] = nonce_of(unit)
+            owner.add_done_callback(lambda done: self._retriable.pop(done, None))
+        try:
+            super().add(unit, owner, is_bounded=is_bounded)
+        except BaseException:
+            self._retriable.pop(owner, None)
+            raise
 
     @contextmanager
     def mapping(self, buffersize: int | None) -> Iterator[None]:
@@ -161,6 +171,8 @@ class DetachedThread(NativeJobThread):
     def _later_calls(self) -> str:
         if self.graph is not None and self.graph.is_busy:
             return "some calls wait for the results of others"
+        if any(map(self._detached.may_have_ended, list(self._retriable.values()))):
+            return "finished attempts are being saved, and may need retries"
         if self._maps or self._detached.viewed_at < self._added_at + QUIET_SECONDS:
             return "the program is still submitting calls"
         return ""
