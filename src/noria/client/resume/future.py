@@ -6,10 +6,14 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import Any, Final
 
+import msgspec
+
 from noria.client.files.output import FilesOnDisk
 from noria.client.notebook.futures import ShownFuture
 from noria.client.resume.reuse import Reused
+from noria.client.resume.stored import StoredResult
 from noria.client.resume.tier import Tier
+from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
 from noria.work.units.logs import marked
@@ -37,7 +41,10 @@ class ReusedFuture(ShownFuture[Any]):
 
     def __init__(self, reused: Reused, tier: Tier, name: str) -> None:
         super().__init__()
-        self._reused = reused
+        # As objects, the receipts would be several times as large.
+        self._stored = msgspec.msgpack.encode(StoredResult.of(reused.result))
+        self._printed = reused.log
+        self._files = reused.files
         self._tier = tier
         self._name = name
         self.fuel = reused.result.fuel
@@ -49,17 +56,18 @@ class ReusedFuture(ShownFuture[Any]):
     @property
     def receipt(self) -> object:
         """The receipt of the unit that ran the call."""
-        return self._tier.receipt(self._name, self._reused.result)
+        stored = msgspec.msgpack.decode(self._stored, type=StoredResult)
+        return self._tier.receipt(self._name, stored.result(VerifiedResult))
 
     @property
     def log(self) -> str:
         """The unit's printed output, with control characters escaped."""
-        return printable(marked(self._reused.log).decode("utf-8", errors="replace"))
+        return printable(marked(self._printed).decode("utf-8", errors="replace"))
 
     @property
     def files(self) -> Mapping[str, bytes]:
         """The files that the call wrote, by path."""
-        return FilesOnDisk(self.paths) if self._reused.files is None else self._reused.files
+        return FilesOnDisk(self.paths) if self._files is None else self._files
 
     def stop(self) -> bool:
         """Return False, because the call has ended."""
