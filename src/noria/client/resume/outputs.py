@@ -23,6 +23,8 @@ class Outputs:
 
     def __init__(self, output: OutputFolder, tables: Tables, *, replaces_all: bool) -> None:
         self.path = output.path
+        self.finished: set[bytes] = set()
+        """The keys of the calls that have their results."""
         self._output = output
         self._tables = tables
         self._replaces_all = replaces_all
@@ -67,6 +69,14 @@ class Outputs:
             if is_complete:
                 self._current.update(names.values())
         return is_complete
+
+    def stale(self) -> list[str]:
+        """Name the unedited files that only an earlier result of a `finished` call has."""
+        return [
+            name
+            for name, key, digest in self._tables.query("select name, key, digest from outputs order by name")
+            if key in self.finished and name not in self._current and _file_digest(self.path / name) == digest
+        ]
 
     def _former_unit(self, key: bytes, name: str, digest: bytes | None) -> bytes | None:
         """Return the unit that wrote a file, if the file may make way for the call with this key."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -46,6 +47,7 @@ class ResultRecord:
     legend: Legend = field(init=False)
     seed: bytes = b""
     problem: str = ""
+    _name: str = ""
     _files: dict[str, bytes] = field(default_factory=dict)
 
     def attach(self, files: UnitFiles) -> None:
@@ -72,6 +74,7 @@ class ResultRecord:
         self.legend = self.reader.legend(sent, self.values)
         if self.is_unchanged is not None and not self.is_unchanged():
             self.problem = MUTATED
+        self._name = self.reader.name
         self.reader = None
         self.values = ()
         self.is_unchanged = None
@@ -90,5 +93,11 @@ class ResultRecord:
         finished = Finished(calls, self.shape, legend, self._files, checked, StoredResult.of(result))
         run.tables.finish(returned, self.seed, finished)
         run.tally.add(SAVED, len(returned))
-        for call in returned if self.legend.may_draw else ():
-            run.samples.add(call.key)
+        # Without a seed, only the sandbox's runtimes have streams.
+        may_repeat = self.legend.may_draw and bool(self.legend.runtime)
+        for call in returned:
+            if run.outputs is not None:
+                run.outputs.finished.add(call.key)
+            # As an error, a warning would fail a paid call.
+            with suppress(Warning):
+                run.samples.add(self._name, call, may_repeat=may_repeat)

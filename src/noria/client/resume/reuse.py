@@ -96,9 +96,9 @@ class StoredValues:
                 self._outputs.write(call.key, unit.files, unit.result.unit_id)
             elif not self._outputs.holds(call.key, finished.files):
                 return self._refuse(DELETED)
+            self._outputs.finished.add(call.key)
             paths = {name: self._outputs.path / saved for name, saved in saved_names(finished.files).items()}
-        if unit.may_draw:
-            self._samples.add_reused(reader.name, call.key)
+        self._samples.add(reader.name, call, may_repeat=unit.may_draw, is_kept=is_kept)
         self._tally.add_reused(is_kept=is_kept)
         return Reused(value, unit.result, unit.log, unit.files, paths)
 

@@ -164,6 +164,7 @@ class Run:
             return
         try:
             banned = self.checks.conclude(self.view(), is_interrupted=self._is_interrupted)
+            stale = self.outputs.stale() if self.outputs else []
         finally:
             self._unlock()
             self.values.clear()
@@ -173,6 +174,13 @@ class Run:
                 f"this run has reused results of {checksum_address(banned[0])}, which is now banned: run the "
                 "script again to replace them",
                 ResultsCorrected,
+            )
+        if stale:
+            more = f" and {len(stale) - 1:,} more" * (len(stale) > 1)
+            warn_of_job(
+                f"the output folder still has {stale[0]!r}{more} from another version of these calls, which "
+                "no longer write such files: delete them if they are outdated, or name another output folder",
+                RuntimeWarning,
             )
 
     def _is_progress(self, row: Row) -> bool:

@@ -1,4 +1,4 @@
-"""Warn if a loop that creates executors gets the same random sample in each round."""
+"""Warn if a loop that creates executors gets the same random sample or kept result in each round."""
 
 from __future__ import annotations
 
@@ -7,33 +7,43 @@ from functools import lru_cache
 
 from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
+from noria.client.resume.tables import KeyedCall
 
 
 class Samples:
-    """The results of one executor that may hold random numbers. With a seed, they repeat on purpose."""
+    """The results of one executor. With a seed, their random numbers repeat on purpose."""
 
     def __init__(self, folder_id: bytes, *, is_seeded: bool) -> None:
         shell = getattr(builtins, "get_ipython", object)()
-        self._returned = _returned_in(getattr(shell, "execution_count", None)).setdefault(folder_id, set())
+        self._returned = _returned_in(getattr(shell, "execution_count", None)).setdefault(folder_id, {})
+        self._mixed: set[str] = set()
         self._may_warn = not is_seeded
 
-    def add(self, key: bytes) -> None:
-        """Note that the program gets a call's result."""
-        self._returned.add(key)
-
-    def add_reused(self, name: str, key: bytes) -> None:
-        """Note a stored result, and warn once if the program has got it before."""
-        if self._may_warn and key in self._returned:
+    def add(self, name: str, call: KeyedCall, *, may_repeat: bool, is_kept: bool = False) -> None:
+        """Note that the program gets a call's result, and warn if it has got one for this key before."""
+        before = self._returned.get(call.key)
+        self._returned[call.key] = call.fingerprint.digest
+        if before is None:
+            return
+        if is_kept and before != call.fingerprint.digest and name not in self._mixed:
+            self._mixed.add(name)
+            warn_of_job(
+                f"an earlier executor has made this call of {name} with other code or variables, and "
+                'changed="keep" may mix up their results: pass what differs as an argument, or give each '
+                "executor its own folder",
+                RuntimeWarning,
+            )
+        if may_repeat and self._may_warn:
             self._may_warn = False
             warn_of_job(
-                f"an earlier executor has already returned this result of {name}, so any random numbers in "
-                "it are no new sample: pass the round as an argument, or give each executor its own folder",
+                "an earlier executor has made the same call, so any random numbers in this result of "
+                f"{name} are no new sample: pass the round as an argument, or give each executor its own "
+                "folder",
                 RepeatedRandomNumbers,
             )
-        self.add(key)
 
 
 @lru_cache(maxsize=1)
-def _returned_in(_cell: int | None) -> dict[bytes, set[bytes]]:
-    """Return the keys by folder, for this process or for one run of a notebook's cell."""
+def _returned_in(_cell: int | None) -> dict[bytes, dict[bytes, bytes]]:
+    """Return the fingerprints by folder and key, for this process or for one run of a notebook's cell."""
     return {}
