@@ -1,5 +1,6 @@
 """Live logs through the executors of this machine, in the sandbox and in the jail."""
 
+import logging
 import os
 import tempfile
 import time
@@ -80,6 +81,19 @@ def test_the_lines_of_a_map_come_once_whole_and_before_their_results(make, capsy
         own = [line.removeprefix(label) for line in lines if line.startswith(label)]
         assert own == [*(f"line {number}" for number in range(900)), "last"]
     assert (len(lines), capsys.readouterr().err) == (3 * 901, "")
+
+
+def reports():
+    logging.getLogger("lab").debug("detail")
+    logging.getLogger("lab").info("progress")
+
+
+def test_a_logger_prints_at_the_level_of_the_script(make, caplog):
+    with make(1) as executor:
+        for level, log in (logging.INFO, "progress\n"), (logging.WARNING, ""):
+            with caplog.at_level(level):
+                future = executor.submit(reports)
+                assert (future.result(), future.log) == (None, log)
 
 
 def test_a_long_log_is_shown_to_its_end(make, capsys):

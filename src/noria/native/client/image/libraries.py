@@ -36,6 +36,8 @@ BLOCKS: Final = {
     "sklearn.config_context": "sklearn.set_config",
 }
 """The context managers that change a setting for a while."""
+LAST_RESORT_LEVEL: Final = settings.ATTRIBUTE + "logging:lastResort.level"
+"""Handlers do not travel, and without one Python prints only the messages from this level up."""
 DRAWS: Final = re.compile(r"rand|shuffle|sample|choice|normal|uniform|permutation")
 SEED_REMEDY: Final = "each call draws its own numbers, so pass seed= to the executor, or seed in the function"
 
@@ -51,9 +53,12 @@ def settings_of(plan: Plan, reach: Reach) -> dict[str, Any]:
     names = []
     if "decimal" in reach.libraries:
         names.append(settings.DECIMAL)
-    if "logging" in reach.libraries:
-        names += [settings.DISABLED, *(settings.LOGGER + name for name in sorted(_loggers(plan, reach)))]
+    loggers = sorted(_loggers(plan, reach)) if "logging" in reach.libraries else []
+    if loggers:
+        names += [settings.DISABLED, *(settings.LOGGER + name for name in loggers)]
     found = {name: settings.read(name) for name in names}
+    if any(map(_shows_details, loggers)):
+        found[LAST_RESORT_LEVEL] = logging.NOTSET
     changes = written_changes(reach.libraries | {"builtins", "sys"})
     optional = [_setting_of(change) for change in changes if _is_wanted(change, reach)]
     optional += [settings.ATTRIBUTE + name for name in sorted(reach.patches)]
@@ -101,6 +106,12 @@ def _loggers(plan: Plan, reach: Reach) -> set[str]:
             if name in above or (logger.level and not is_librarys):
                 found.add(name)
     return found
+
+
+def _shows_details(name: str) -> bool:
+    """Return whether a logger hands messages below ``WARNING`` to a handler."""
+    logger = logging.getLogger(name)
+    return logger.getEffectiveLevel() < logging.WARNING and logger.hasHandlers()
 
 
 def left_behind(
