@@ -116,6 +116,21 @@ def test_a_progress_bar_gives_a_line_now_and_then():
     assert lines.split(b"\ndone\n") == ["done"]
 
 
+@pytest.mark.parametrize("depth", [1, 2])
+def test_an_inner_bar_does_not_flood_the_log(depth):
+    def drawn(steps):
+        return b"".join(b"\n" * depth + b"\rbatch %d" % step + b"\x1b[A" * depth for step in steps)
+
+    clock = SimpleNamespace(now=0)
+    lines = Lines(bytes, lambda: clock.now)
+    assert list(filter(None, lines.split(b"\repoch 0" + drawn(range(50))))) == ["epoch 0", "batch 0"]
+    assert lines.split(drawn(range(50, 60))) == []
+    clock.now = 5
+    assert lines.split(b"") == ["batch 59"]
+    assert lines.split(drawn([60])) == []
+    assert lines.split(b" loss 3\n\ndone\n") == ["batch 60 loss 3", "", "done"]
+
+
 def test_an_endless_line_is_broken_between_characters():
     lines = Lines(bytes)
     data = ("€" * LINE_BYTES_MAX).encode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from noria.work.results.decode import printable
@@ -15,6 +15,8 @@ LINE_BYTES_MAX: Final = 64 << 10
 BAR_SECONDS: Final = 5.0
 """Least time between two states of a progress bar."""
 MISSING: Final = b"[noria: lines are missing here]\n"
+CURSOR_UP: Final = "\x1b[A"
+"""tqdm draws each state of an inner bar on a new line, and then goes back up."""
 
 Clean = Callable[[bytes], bytes]
 """Removes the lines that are not meant for the user."""
@@ -56,9 +58,8 @@ class Lines:
             text, length = decode_start(self._unfinished)
             self._unfinished = self._unfinished[length:]
             lines += self._lines(text)
-        if self.has_bar_waiting and self._clock() >= self._bar_at + BAR_SECONDS:
+        if self.has_bar_waiting and self._take_turn():
             self._bar = self._state()
-            self._bar_at = self._clock()
             lines.append(self._bar)
         return lines
 
@@ -69,14 +70,30 @@ class Lines:
     def _lines(self, text: str) -> list[str]:
         lines = text.split("\n")
         if not text.replace("\n", " ").replace("\t", " ").isprintable():
-            lines = [_shown(line) for line in lines]
-        is_repeated = bool(self._bar) and lines[0] == self._bar
+            lines = [_shown(line) for line in self._thinned(lines)]
+        is_repeated = bool(self._bar) and lines[:1] == [self._bar]
         self._bar = ""
         return lines[1:] if is_repeated else lines
+
+    def _thinned(self, lines: list[str]) -> Iterator[str]:
+        """Leave out most states of inner bars, and the empty lines between them."""
+        is_bar = False
+        for line in lines:
+            if line:
+                is_bar = line.startswith("\r") and line.endswith(CURSOR_UP)
+            if not is_bar or (line and self._take_turn()):
+                yield line
+
+    def _take_turn(self) -> bool:
+        """Return whether a bar's state is due. If so, the next one must wait."""
+        is_due = self._clock() >= self._bar_at + BAR_SECONDS
+        if is_due:
+            self._bar_at = self._clock()
+        return is_due
 
     def _state(self) -> str:
         return _shown(decode_start(self._unfinished)[0]) if b"\r" in self._unfinished else ""
 
 
 def _shown(line: str) -> str:
-    return printable(line.rstrip("\r").rpartition("\r")[2])
+    return printable(line.rstrip("\r").rpartition("\r")[2].replace(CURSOR_UP, ""))
