@@ -50,9 +50,12 @@ def collect(
 def _report(found: Collection) -> Output:
     from noria.market.requester.status import refund_lines, shortfalls
     from noria.native.client.detached.announcer import parting_line
+    from noria.primitives.amounts import short_amount
 
     view = found.view
-    lines = [f"results: {found.fetched:,} fetched, {found.saved:,} ready for the script"]
+    lines = [f"results: {found.fetched:,} fetched, {found.saved:,} not yet read by the script"]
+    if int(view.spent):
+        lines.append(f"job {view.job} has cost {short_amount(int(view.spent))}")
     if view.failed:
         lines.append(f"no miner could run {view.failed:,} of the calls: the script tries them again")
     lines += filter(None, [parting_line(view, 0), *shortfalls(view), *refund_lines(view)])
