@@ -1,6 +1,7 @@
 """Scripts that detach, and the job commands, on a real node."""
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -111,6 +112,12 @@ def test_a_program_leaves_and_a_changed_function_replaces_its_calls():
     with NativeExecutor(changed="rerun", **OPTIONS) as again:
         assert list(again.map(sleeper(0), [0, 3, 4], timeout=120)) == [0, 3, 4]
     assert (again.job.id, again.job.state, again.stats().done) == (executor.job.id, "closing", 3)
+
+
+def test_collecting_says_what_the_job_has_cost():
+    with script("0.3", "dies") as first:
+        assert first.wait() == -signal.SIGKILL, first.stderr.read()
+    assert re.search(r"job \d+ has cost [\d.]+ NOR", output("job collect sweep --wait"))
 
 
 def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
