@@ -95,6 +95,11 @@ def test_a_wrong_option_is_named_at_once(executor, options):
         executor.options(**options)
 
 
+def test_a_misspelt_option_gets_the_right_names(executor):
+    with pytest.raises(ValueError, match=r"^cores is not among .*cores_per_call, .*env"):
+        executor.options(cores=2)
+
+
 def test_a_view_of_the_sandbox_takes_a_fuel_limit_and_says_why_it_takes_nothing_else():
     with LocalExecutor(1, runtime=python_runtime()) as executor:
         with executor.options(fuel_limit=1000) as view, pytest.raises(OutOfFuel, match="1,000 fuel"):

@@ -20,13 +20,13 @@ NOT_IN_SANDBOX: Final = {
     "retries": "needs NativeExecutor, because a call in the sandbox would fail again in the same way",
     "checkpoint": "needs NativeExecutor, because a failed call in the sandbox returns no files",
 }
-FOR_ALL_CALLS: Final = "cannot differ between calls: if the executor has this option, set it there"
+FOR_ALL_CALLS: Final = "is not among the options for single calls ({}): if the executor has it, set it there"
 
 
 def check_sandbox_options(fuel_limit: int | None, refused: Mapping[str, object]) -> None:
     """Raise `InvalidOption` unless a view of a sandbox's executor can have these options."""
     for name in refused:
-        raise InvalidOption(name, NOT_IN_SANDBOX.get(name, FOR_ALL_CALLS))
+        raise InvalidOption(name, NOT_IN_SANDBOX.get(name, FOR_ALL_CALLS.format("fuel_limit")))
     if fuel_limit is not None and (type(fuel_limit) is not int or not 0 < fuel_limit <= FUEL_MAX):
         raise InvalidOption("fuel_limit", f"must be an integer from 1 to {FUEL_MAX}, not {fuel_limit!r:.40}")
 

@@ -350,8 +350,6 @@ class NativeExecutor(futures.Executor):
         ValueError
             If an option is out of range, or cannot differ between calls.
         """
-        for name in refused:
-            raise InvalidOption(name, REFUSED.get(name, FOR_ALL_CALLS))
         given: dict[str, Any] = {
             "cores_per_call": cores_per_call,
             "memory": memory,
@@ -359,6 +357,8 @@ class NativeExecutor(futures.Executor):
             "retries": retries,
             "checkpoint": checkpoint,
         }
+        for name in refused:
+            raise InvalidOption(name, REFUSED.get(name, FOR_ALL_CALLS.format(", ".join([*given, "env"]))))
         changes = {name: value for name, value in given.items() if value is not None}
         view = copy(self)
         view._backend = self._backend.with_options(replace(self._backend.native.options, **changes), env)
