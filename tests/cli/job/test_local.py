@@ -28,7 +28,8 @@ def folder(tmp_path, monkeypatch):
 def test_a_script_writes_its_records_and_names_the_unused_options():
     done = noria(*RUN, "square.py", "--map", "lines.jsonl", "--budget", "1 NOR", "--replicas", "3")
     assert done.returncode == 0, done
-    assert [json.loads(line)["result"] for line in done.stdout.splitlines()] == [4, 9]
+    records = map(json.loads, done.stdout.splitlines())
+    assert {record["line"]: record["result"] for record in records} == {1: 4, 2: 9}
     assert "ignores --budget, --replicas" in done.stderr
 
 

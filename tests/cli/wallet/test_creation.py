@@ -46,7 +46,7 @@ FIRST_USE = {
     *("network up", "network use", "network create", "network join"),
 }
 """They create the wallet, and a faucet or an invitation fills it. Their own tests begin without one."""
-FOR_A_STORED_JOB = {"job cancel", "job dispute"}
+FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 """They demand the job's owner."""
 WITHOUT_WALLET = {
     *("job disputes", "job list", "job show", "job status", "job explain", "job logs", "job receipts"),

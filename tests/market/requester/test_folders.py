@@ -243,7 +243,9 @@ async def test_a_folder_that_waits_for_room_is_not_overtaken_except_by_units_wit
         for unit in units:
             unit.future.add_done_callback(lambda _, unit=unit: order.append(unit.unit.input))
         right(await ended(units))
-    assert order == [b"plain", b"a", b"b", b"c", b"d"]
+    assert order[:3] == [b"plain", b"a", b"b"]
+    # These two start together, and end at the same instant.
+    assert sorted(order[3:]) == [b"c", b"d"]
 
 
 @pytest.mark.long
