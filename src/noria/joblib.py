@@ -44,8 +44,8 @@ if not hasattr(joblib_parallel.ParallelBackendBase, "submit"):
 
 __all__ = ["BlockEnded", "InvalidSetting", "NoriaBackend"]
 
-NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters)
-LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters)
+NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters) - {"refused"}
+LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters) - {"refused"}
 NATIVE_SETTINGS: Final = frozenset(inspect.signature(NativeExecutor).parameters) - {"refused"}
 SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "native", "executor"}
 SETUP: Final = frozenset({"env", "initializer", "initargs"})

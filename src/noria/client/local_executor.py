@@ -20,13 +20,14 @@ from concurrent.futures import Executor
 from copy import copy
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, TypeVar, Unpack
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.local_backend import LocalBackend
 from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.dispatch.views import refuse_unknown
 from noria.client.estimates.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -126,7 +127,9 @@ class LocalExecutor(Executor):
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
         env: Mapping[str, str] | None = None,
+        **refused: Never,
     ) -> None:
+        refuse_unknown("LocalExecutor", refused)
         workers = len(os.sched_getaffinity(0)) if max_workers is None else max_workers
         if workers <= 0:
             raise ValueError("max_workers must be greater than 0")

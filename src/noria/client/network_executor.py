@@ -19,7 +19,7 @@ from concurrent import futures
 from copy import copy
 from dataclasses import replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, TypeVar
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
@@ -178,7 +178,7 @@ class Executor(futures.Executor):
         miners: int | Sequence[Address | str] | None = None,
         deadline: float | None = None,
         patience: float = PATIENCE_SECONDS,
-        linger: float | None = None,
+        linger: str | float | None = None,
         fuel_limit: int | None = None,
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
@@ -197,14 +197,17 @@ class Executor(futures.Executor):
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
         env: Mapping[str, str] | None = None,
+        **refused: Never,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
         from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
         from noria.client.dispatch.network_backend import NetworkBackend
+        from noria.client.dispatch.views import refuse_unknown
         from noria.client.job.settings import JobOptions, settings_of
         from noria.client.job.verified import VerifiedJob
         from noria.client.linger.option import linger_of
 
+        refuse_unknown("Executor", refused)
         if resume is not None and confidential is not None:
             raise InvalidOption(
                 "resume", "would store the results of a confidential job: remove one of the two"

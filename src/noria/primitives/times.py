@@ -3,11 +3,27 @@
 from __future__ import annotations
 
 import math
+import re
 import time
+from datetime import timedelta
 from typing import Final
 
 DAY_SECONDS: Final = 86_400
 _UNITS: Final = ((DAY_SECONDS, "d"), (3600, "h"), (60, "min"), (1, "s"))
+TIME_UNITS: Final = {
+    **dict.fromkeys(("", "s", "sec", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), DAY_SECONDS),
+}
+
+
+def duration_seconds(value: object) -> float:
+    """Read seconds, a `timedelta`, or a text such as ``"3 days"``. Anything else gives NaN."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) *([a-z]*)", str(value).strip().lower())
+    return float(found[1]) * TIME_UNITS.get(found[2], math.nan) if found else math.nan
 
 
 def format_duration(seconds: float) -> str:

@@ -51,7 +51,7 @@ def test_an_exclusion_turns_the_default_off_and_refuses_the_option(options, monk
         seconds(5, **options)
 
 
-@pytest.mark.parametrize("linger", [-1, 3601, float("nan"), True, "10"])
+@pytest.mark.parametrize("linger", [-1, 3601, float("nan"), True, "2h", "soon"])
 def test_a_bad_time_is_refused_before_connecting(linger, tmp_path):
     with pytest.raises(InvalidOption, match="0 to 3600 seconds"):
         Executor(linger=linger, node=str(tmp_path))

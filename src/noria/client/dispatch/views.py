@@ -19,8 +19,16 @@ NOT_IN_SANDBOX: Final = {
     "time_limit": "needs NativeExecutor, because the sandbox counts fuel, not time: set fuel_limit",
     "retries": "needs NativeExecutor, because a call in the sandbox would fail again in the same way",
     "checkpoint": "needs NativeExecutor, because a failed call in the sandbox returns no files",
+    "detach": "needs NativeExecutor, because this machine checks each result of the sandbox",
 }
 FOR_ALL_CALLS: Final = "is not among the options for single calls ({}): if the executor has it, set it there"
+
+
+def refuse_unknown(executor: str, refused: Mapping[str, object]) -> None:
+    """Raise `TypeError` for a keyword that a sandbox's executor lacks, and say if the native tier has it."""
+    for name in refused:
+        reason = f", which {NOT_IN_SANDBOX[name]}" if name in NOT_IN_SANDBOX else ""
+        raise TypeError(f"{executor} got an unexpected keyword argument {name!r}{reason}")
 
 
 def check_sandbox_options(fuel_limit: int | None, refused: Mapping[str, object]) -> None:

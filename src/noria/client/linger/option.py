@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from noria.primitives.errors import InvalidOption
+from noria.primitives.times import duration_seconds
 
 if TYPE_CHECKING:
     from noria.client.job.settings import JobThreadSettings
@@ -32,7 +33,7 @@ def linger_of(linger: object, settings: JobThreadSettings) -> float | None:
     if exclusion or text == "off":
         return 0.0
     if text:
-        return _checked(LINGER_VARIABLE, float(text) if text.isdecimal() else text)
+        return _checked(LINGER_VARIABLE, text)
     return None if _is_interactive() else 0.0
 
 
@@ -44,9 +45,10 @@ def seconds_on(close_blocks: int, linger_seconds: float | None) -> float:
 
 
 def _checked(name: str, value: object) -> float:
-    if value is True or not isinstance(value, int | float) or not 0 <= value <= AGE_SECONDS_MAX:
+    seconds = 0.0 if value is False else duration_seconds(value)
+    if not 0 <= seconds <= AGE_SECONDS_MAX:
         raise InvalidOption(name, f"must be 0 to {AGE_SECONDS_MAX:.0f} seconds, not {value!r:.40}")
-    return float(value)
+    return seconds
 
 
 def _exclusion(settings: JobThreadSettings) -> str:

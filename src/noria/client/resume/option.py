@@ -30,6 +30,8 @@ def run_of(
         raise InvalidOption("changed", 'needs a folder of earlier results, such as resume="sweep"')
     if not isinstance(resume, str | os.PathLike) or not os.fspath(resume):
         raise InvalidOption("resume", f'must name a folder, such as "sweep", not {resume!r:.40}')
+    if os.path.isfile(resume):  # noqa: PTH113 - it never raises
+        raise InvalidOption("resume", f"must name a folder, but {os.fspath(resume)!r:.80} is a file")
     if changed not in (None, "rerun", "keep"):
         raise InvalidOption("changed", f'must be "rerun" or "keep", not {changed!r:.40}')
     if files.sends_output:

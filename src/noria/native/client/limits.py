@@ -13,6 +13,7 @@ import msgspec
 
 from noria.native.calls import CHECKPOINT_NAME, CORES_MAX, MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import InvalidOption
+from noria.primitives.times import duration_seconds
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
 SECONDS: Final = 3600
@@ -20,7 +21,6 @@ BYTE_UNITS: Final = {
     **{f"{prefix}b": 1000**power for power, prefix in enumerate("mgt", 2)},
     **{f"{prefix}{end}": 1024**power for power, prefix in enumerate("mgt", 2) for end in ("", "ib")},
 }
-TIME_UNITS: Final = {"": 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 UNVERIFIED: Final = "needs the sandbox, because nobody can check a native call: use replicas=2, or Executor"
 REFUSED: Final = {
     **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
@@ -90,7 +90,7 @@ def limits_of(cores: int | None, memory: str | int | None, time_limit: str | flo
         raise InvalidOption(
             "memory", f'must be a size of at least 64 MiB, such as "16 GiB", not {memory!r:.40}'
         )
-    seconds = SECONDS if time_limit is None else quantity(time_limit, TIME_UNITS)
+    seconds = SECONDS if time_limit is None else duration_seconds(time_limit)
     if not 0 < seconds <= 2**32:
         raise InvalidOption(
             "time_limit", f'must be a time such as "90s", "30m", "6h" or "2d", not {time_limit!r:.40}'

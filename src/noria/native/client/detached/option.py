@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
-from noria.native.client.limits import TIME_UNITS, quantity
 from noria.primitives.errors import InvalidOption
-from noria.primitives.times import DAY_SECONDS, format_duration
+from noria.primitives.times import DAY_SECONDS, duration_seconds, format_duration
 
 if TYPE_CHECKING:
     from noria.client.resume.run import Run
@@ -24,7 +23,7 @@ def detach_seconds(
     """Return the time until a detached job's deadline, or 0 for another job; or raise `InvalidOption`."""
     if detach is None:
         return 0
-    seconds = quantity(detach, TIME_UNITS)
+    seconds = duration_seconds(detach)
     if not 0 < seconds <= SECONDS_MAX:
         raise InvalidOption(
             "detach", f'must be a time of up to 14 days, such as "12h" or "3d", not {detach!r:.40}'
