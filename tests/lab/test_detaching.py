@@ -4,6 +4,7 @@ import json
 import shutil
 import sys
 from pathlib import Path
+from signal import SIGCONT
 
 import pytest
 
@@ -71,7 +72,8 @@ def test_each_call_is_charged_once_although_a_miner_restarts(tmp_path: Path, sig
             )
             assert ended() < CALLS - 2, "the restart has lost a part of the queue"
         if signal == "STOP":
-            send("CONT")
+            # nsenter has stopped with its child, and wakes it too.
+            script.process.send_signal(SIGCONT)
         else:
             script = laptop.start("python sweep.py", sys.executable, "sweep.py")
         script.finish()

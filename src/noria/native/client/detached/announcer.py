@@ -36,7 +36,7 @@ class Announcer:
     def update(self, view: JobView) -> None:
         """Say what has changed. Going offline is no reason to take back the permission to leave."""
         held = view.detached
-        if held is None or not (held.calls or held.waiting):
+        if held is None or view.job is None or not (held.calls or held.waiting):
             self._quiet_since = self._clock()
         elif held.can_leave:
             if self._announced != (view.job, view.units):
