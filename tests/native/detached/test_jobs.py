@@ -273,6 +273,16 @@ async def test_a_spent_budget_fails_the_remaining_calls_and_closes_the_job(group
     assert (await group.state(), await group.charged()) == ("CLOSING", 2)
 
 
+async def test_a_unit_that_the_book_lacks_goes_to_the_miner_that_has_kept_it(group, tmp_path):
+    await group.start(1, 1)
+    await group.detach([0, 1])
+    group.finish()
+    await group.released(2)
+    group.folder = tmp_path / "another"
+    await group.collect([1, 0])
+    assert await group.charged() == 2
+
+
 async def test_a_lost_journal_loses_nothing(group, tmp_path):
     await group.start(1)
     await group.detach(range(2))

@@ -133,6 +133,7 @@ def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
     assert "the rest is paid back" in output("job cancel")
 
 
+@pytest.mark.soak
 def test_leaving_waits_until_the_due_retries_are_ordered(monkeypatch):
     def copy_slowly(*arguments):
         # However long the copy takes, the program cannot leave.

@@ -147,7 +147,7 @@ class Hiring:
             chain=config.domain.genesis_root,
             requester=self.around.chain.requester,
             node=config.node,
-            machines=tuple(msgspec.structs.replace(each.machine, kept=[]) for each in offers.values()),
+            machines=tuple(each.machine for each in offers.values()),
             seconds=self.seconds,
             earlier=0 if former is None else former.earlier,
         )

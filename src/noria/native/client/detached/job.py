@@ -309,6 +309,8 @@ class DetachedJob:
 
     def _place(self, unit: NativeUnit, dealer: Dealer) -> None:
         fitting, problems = self._candidates(unit)
+        # Another miner would charge again for a unit that an earlier job has left.
+        fitting = [each for each in fitting if unit.work.unit_id in each.kept] or fitting
         if (miner := dealer.choose(unit, fitting)) is not None:
             if self._waiters.begin(unit.call.nonce):
                 del self._waiting[unit]
