@@ -1,0 +1,1 @@
+"""One miner, many machines: agents without keys lend their cores to a miner."""
