@@ -24,6 +24,7 @@ JOB_STORAGE_MB_MAX: Final = 1 << 24
 KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500
+FLEET_SETTINGS: Final = ("agents", "agents_host", "agents_only", "batch")
 _MULTIADDRESS: Final = re.compile(
     r"/(?P<kind>ip4|ip6|dns|dns4|dns6)/(?P<host>[^/\s]{1,253})/tcp/(?P<port>\d{1,5})"
     r"(/p2p/[1-9A-HJ-NP-Za-km-z]{1,128})?"
@@ -109,6 +110,13 @@ class NodeConfig:
         Absolute paths of further folders that calls may read, and of further Python interpreters.
     native_storage_mb
         Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
+    agents, agents_host
+        The port and IP address on which the miner takes agents. Port 0 selects a free port once. The address
+        defaults to that of ``listen``.
+    agents_only
+        Whether only agents run the units of jobs.
+    batch
+        A TOML file that describes the batch systems to which the miner submits agents.
     hosting, hosting_apps
         Whether the miner hosts web applications, and how many at most. The node enrols it on chain.
     gateway, gateway_host, gateway_fallback
@@ -190,6 +198,10 @@ class NodeConfig:
     gateway_block: tuple[str, ...] = ()
     gateway_proxy: tuple[str, ...] = ()
     gateway_rate: int = 10
+    agents: int | None = None
+    agents_host: str | None = None
+    agents_only: bool = False
+    batch: Path | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -244,6 +256,9 @@ class NodeConfig:
                 raise InvalidSetting("oracle", "needs a miner with miner_account_keystore and mine_jobs")
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         self._check_native()
+        check_agents(self.agents, self.agents_host, self.agents_only, self.batch)
+        if self.agents is not None and not self.takes_jobs:
+            raise InvalidSetting("agents", "needs a miner with miner_account_keystore and mine_jobs")
         _within("hosting_apps", self.hosting_apps, 1, LIST_MAX)
         _within("gateway", self.gateway or 0, 0, PORT_MAX)
         self.gateway_settings()
@@ -294,6 +309,26 @@ def check_start(checkpoint: str | None, *, replays: bool) -> None:
         parse_checkpoint(checkpoint)
     except LightError as error:
         raise InvalidSetting("checkpoint", str(error)) from None
+
+
+def check_agents(
+    agents: int | None = None,
+    agents_host: str | None = None,
+    agents_only: bool = False,
+    batch: Path | str | None = None,
+) -> None:
+    """Raise `InvalidSetting` if a setting for agents is invalid, or lacks the port."""
+    _within("agents", agents or 0, 0, PORT_MAX)
+    for name, value in (("agents_host", agents_host), ("agents_only", agents_only), ("batch", batch)):
+        if value and agents is None:
+            raise InvalidSetting(name, "needs a port for agents: add --agents 30401")
+    if agents_host is not None:
+        try:
+            ip_address(agents_host)
+        except ValueError:
+            raise InvalidSetting(
+                "agents_host", f"{agents_host!r:.80} is not an IP address like 0.0.0.0"
+            ) from None
 
 
 def check_pccs(url: str | None) -> None:

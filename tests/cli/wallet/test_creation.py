@@ -57,7 +57,7 @@ WITHOUT_WALLET = {
     *("app run", "app status", "app get", "model import", "model install", "model list", "model remove"),
     *("account new", "account list", "account import", "mine", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
-    *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit"),
+    *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
     *("miner oracle status", "miner oracle leave", "miner oracle join"),
     *("enclave check", "enclave build", "enclave list", "enclave verify"),
     *("network status", "network down", "network logs", "network kill-node", "network partition"),

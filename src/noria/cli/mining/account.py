@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.shared.node_options import load_settings
 from noria.operate.miner.accounts import configured_account
 from noria.operate.miner.folder import chosen_folder, read_account
 from noria.primitives.errors import BadArgument
@@ -37,3 +38,12 @@ def miner_account(folder: Path | None, config: Path | None) -> PrivateKey:
     if folder is not None:
         raise BadArgument("--dir and --config both name a miner: pass one of them")
     return configured_account(config)
+
+
+def named_folder(folder: Path | None, config: Path | None) -> Path | None:
+    """Return `--dir`, or the data directory of `--config`."""
+    if config is None:
+        return folder
+    if folder is not None:
+        raise BadArgument("--dir and --config both name a miner: pass one of them")
+    return load_settings(config, {})[0].data_dir

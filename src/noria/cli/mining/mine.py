@@ -11,6 +11,7 @@ import typer
 
 from noria.cli.mining.enclave import EnclaveOptions, notify_if_simulated
 from noria.cli.mining.events import print_event
+from noria.cli.mining.fleet import FleetOptions
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
@@ -75,6 +76,7 @@ class TermOptions:
     enclave: EnclaveOptions
     oracle: OracleOptions
     native: NativeOptions
+    fleet: FleetOptions
     no_bond: Annotated[
         bool,
         typer.Option(
@@ -95,6 +97,7 @@ class TermOptions:
             no_bond=self.no_bond,
             oracle=self.oracle.settings(),
             native=self.native.settings(folder),
+            fleet=self.fleet.settings(),
         )
         check_enclave_options(
             enclave=options.enclave,
@@ -112,6 +115,7 @@ class TermOptions:
             raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
         offers = {
             "--hosting": self.hosting,
+            "--agents": bool(options.fleet),
             "--oracle": self.oracle.oracle,
             "--native": options.native.get("native"),
         }

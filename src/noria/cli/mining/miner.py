@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from noria.bindings.market.calls import update_call, wake_call
-from noria.cli.mining import seat
+from noria.cli.mining import seat, ticket
 from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
@@ -26,6 +26,7 @@ from noria.cli.shared.output import Output, interruptible, json_text
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.operate.miner.accounts import folder_secret
+from noria.operate.miner.agents import fleet_status, miner_url
 from noria.operate.miner.folder import (
     NODE,
     chosen_folder,
@@ -53,6 +54,7 @@ from noria.primitives.types import Address
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
+app.add_typer(ticket.app)
 
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 
@@ -291,9 +293,10 @@ def status(
 ) -> None:
     """Show a miner's registration.
 
-    If the node runs this miner, the output also includes its activity.
+    If the node runs this miner, the output also includes its activity. The miner's owner also sees
+    its agents and batch jobs.
     """
-    rpc = running_url(folder) if folder and rpc is None else rpc_url(rpc, is_own=address is None)
+    rpc = miner_url(folder) if folder and rpc is None else rpc_url(rpc, is_own=address is None)
     registry = RegistryClient(rpc, printer())
     own = registry.own_activity()
     if own is not None:
@@ -304,6 +307,8 @@ def status(
     found = registry.status(account)
     if own is not None and parse_data(own["address"]) == account:
         found["node"] = own
+        if (fleet := fleet_status(folder, account)) is not None:
+            found["fleet"] = fleet
     _print_json(found)
     registry.compare_price(account)
 

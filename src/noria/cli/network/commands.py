@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.mining.enclave import notify_if_simulated
+from noria.cli.mining.fleet import FleetOptions, NoAgentsOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.network import members
@@ -33,6 +34,7 @@ from noria.operate.network.local import (
     LocalOptions,
     close_lingering_jobs,
     delete_network,
+    saved_fleet,
     split_network,
     start_network,
 )
@@ -65,6 +67,7 @@ DirOption = Annotated[
         "noria network up --nodes 4",
         "noria network up --science",
         "noria network up --native",
+        "noria network up --agents 30401",
         "noria network up --enclaves",
         "noria network up --oracle --until panel",
         "noria network up --dir ./net --until finality",
@@ -86,6 +89,8 @@ def up(
     oracle: OracleOptions,
     reporter_program: ReporterProgramOption = None,
     native: NativeOptions,
+    fleet: FleetOptions,
+    no_agents: NoAgentsOption = False,
     hosting: Annotated[
         bool | None,
         typer.Option(
@@ -132,6 +137,7 @@ def up(
 
         process.change_reporter_programs(folder, programs, report)
         member = process.change_native(folder, member, native.settings(folder, member.native), report)
+        member = process.change_fleet(folder, member, fleet.settings(member.fleet, is_off=no_agents), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
@@ -143,6 +149,7 @@ def up(
         gateway=GATEWAY_PORT if given is None else 0,
         hosting=hosting,
         programs=programs,
+        fleet=fleet.settings(saved_fleet(folder), is_off=no_agents),
         settings=reporting | native.settings(folder),
     )
     return announce(start_network(folder, options, report, until, wait_seconds), folder)

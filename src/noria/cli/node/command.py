@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from noria.cli.mining.enclave import EnclaveOptions
+from noria.cli.mining.fleet import FleetOptions
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
@@ -118,6 +119,7 @@ def node(
     enclave: EnclaveOptions,
     oracle: OracleOptions,
     native: NativeOptions,
+    fleet: FleetOptions,
     gateway: GatewayOptions,
     unbonded_ask: Annotated[
         str | None,
@@ -161,6 +163,7 @@ def node(
     given = {name: value for name, value in locals().items() if name not in ("config", "relay", "native")}
     # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
     given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
+    given |= asdict(given.pop("fleet"))
     settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
     from noria.operate.servers.full_node import serve
 

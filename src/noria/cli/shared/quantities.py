@@ -47,6 +47,16 @@ def parse_seconds(text: str, option: str) -> int:
     return int(seconds)
 
 
+def parse_memory(text: str) -> int:
+    """Return the value of ``--memory``, such as ``64 GiB``, in bytes."""
+    from noria.native.client.limits import BYTE_UNITS, quantity
+
+    size = quantity(text, BYTE_UNITS)
+    if not 256 << 20 <= size <= 2**50:
+        raise BadArgument(f"--memory: {text[:40]!r} is not a size of at least 256 MiB, like 64GiB")
+    return int(size)
+
+
 def parse_basis_points(text: str, option: str) -> int:
     """Return a percentage such as ``0.5%`` in hundredths of a per cent."""
     match = re.fullmatch(rf"({_DECIMAL}) ?%|0", text.strip())

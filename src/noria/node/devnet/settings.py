@@ -19,7 +19,8 @@ def change_settings(network: Network, settings: Mapping[str, Any]) -> list[NodeE
     NetworkError
         If a file is invalid, or has one of these settings on several lines. No file has changed then.
     """
-    added = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value]
+    kept = {name: value for name, value in settings.items() if value or type(value) is int}
+    added = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in kept.items()]
     changed: dict[NodeEntry, str] = {}
     for node in network.nodes:
         try:

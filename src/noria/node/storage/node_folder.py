@@ -3,7 +3,7 @@
 It contains ``chain.json`` (the specification), ``store/`` (the engine's store), ``blocks.sqlite``,
 ``identity`` (the seed of the peer id), ``known-peers``, ``blocked-peers`` and ``address.json`` (the listening
 addresses). A miner adds ``journal`` (slashing protection), ``work/``, ``jobs/`` and the files of
-`noria.market.miner.pause`, a reporter ``oracle/`` and a host ``apps/``.
+`noria.market.miner.pause`, a reporter ``oracle/``, a host ``apps/`` and a miner with agents ``fleet/``.
 """
 
 from __future__ import annotations
@@ -83,6 +83,16 @@ class NodeFolder:
         return self.path / "apps"
 
     @property
+    def fleet(self) -> Path:
+        """The tickets of the miner's agents, and the identity of their port."""
+        return self.path / "fleet"
+
+    @property
+    def fleet_status(self) -> Path:
+        """The file that lists the running miner's agents."""
+        return self.fleet / "status.json"
+
+    @property
     def programs(self) -> Path:
         """Pinned modules that are not bundled with the package."""
         return self.path / "programs"
@@ -124,6 +134,8 @@ class NodeFolder:
                 f"data directory {self.path} is in use by process {holder}: stop it, or choose another"
             )
         self._lock = file
+        with suppress(OSError):
+            self.fleet_status.unlink()  # A killed node has left it.
         if self.is_discarding:
             self._finish_discarding()
 

@@ -187,10 +187,11 @@ def node_config(
     defaults = (LOCAL_LISTEN,) if is_local else NodeConfig().listen
     extras: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value
-        for name, value in {**with_environment(options.oracle), **options.native}.items()
+        for name, value in {**with_environment(options.oracle), **options.native, **options.fleet}.items()
     }
-    if roots := extras.get("oracle_roots"):
-        extras["oracle_roots"] = Path(roots)
+    for name in ("oracle_roots", "batch"):
+        if path := extras.get(name):
+            extras[name] = Path(path)
     try:
         return NodeConfig(
             data_dir=home.node,

@@ -34,6 +34,8 @@ class MiningOptions:
         The settings of `NodeConfig` that begin with ``oracle``.
     native
         The settings of `NodeConfig` that begin with ``native``.
+    fleet
+        The settings of `NodeConfig` for agents.
     """
 
     ask: int | None = None
@@ -46,6 +48,7 @@ class MiningOptions:
     no_bond: bool = False
     oracle: Mapping[str, Any] = field(default_factory=dict, repr=False)
     native: Mapping[str, Any] = field(default_factory=dict)
+    fleet: Mapping[str, Any] = field(default_factory=dict)
 
 
 def usable_cores(wanted: int) -> int:

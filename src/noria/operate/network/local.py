@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.client.providers.local_network import pointed_folder, pointer_file
+from noria.node.config import FLEET_SETTINGS
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import NodeLauncher, partition, stop_nodes
 from noria.node.devnet.settings import change_settings
@@ -24,6 +26,7 @@ from noria.operate.network.reporter_programs import with_programs
 from noria.operate.reports import Report
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import BadArgument
+from noria.primitives.text import as_utf8
 from noria.primitives.types import Hash32
 from noria.work.runtimes import install_or_warn
 
@@ -46,6 +49,8 @@ class LocalOptions:
         The programs that the oracle's reporters run.
     settings
         Further settings of `noria.node.config.NodeConfig` for each node.
+    fleet
+        The settings for agents. Only the first node gets them.
     """
 
     nodes: int | None = None
@@ -56,6 +61,7 @@ class LocalOptions:
     hosting: bool | None = None
     programs: tuple[Hash32, ...] | None = None
     settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    fleet: Mapping[str, Any] | None = None
 
     @property
     def is_native(self) -> bool:
@@ -99,6 +105,17 @@ def start_network(
     if options.is_native:
         asyncio.run(admit_wallet(network, report))
     return network
+
+
+def saved_fleet(folder: Path) -> dict[str, Any]:
+    """Return the first node's settings for agents; empty if the folder has no network."""
+    if has_network(folder):
+        network = load_network(folder.absolute())
+        # The node itself reports a damaged configuration when it starts.
+        with suppress(OSError, ValueError):
+            saved = tomllib.loads(as_utf8(network.config(network.nodes[0]).read_bytes()).decode())
+            return {name: saved[name] for name in FLEET_SETTINGS if name in saved}
+    return {}
 
 
 def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[list[str]]:
@@ -160,6 +177,9 @@ def _launch(folder: Path, options: LocalOptions, report: Report) -> Network:
             save_spec(network.folder, changed, replace=True)
         if settings:
             stop_nodes(network, change_settings(network, settings))
+        if options.fleet is not None and options.fleet != saved_fleet(folder):
+            first = replace(network, nodes=network.nodes[:1])
+            stop_nodes(network, change_settings(first, {**dict.fromkeys(FLEET_SETTINGS), **options.fleet}))
         launcher.start(network, network.nodes)
     return network
 

@@ -78,6 +78,8 @@ class Member(msgspec.Struct, frozen=True):
         Whether the machine that invited this one called the group native.
     hosting
         Whether this machine's owner lets it host web applications.
+    fleet
+        The settings of `NodeConfig` for agents.
     """
 
     name: str
@@ -103,6 +105,7 @@ class Member(msgspec.Struct, frozen=True):
     native: dict[str, Any] = {}
     has_native_peers: bool = False
     hosting: bool = False
+    fleet: dict[str, Any] = {}
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -132,6 +132,7 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
         no_bond=not member.bond,
         oracle=member.oracle,
         native=member.native,
+        fleet=member.fleet,
     )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")

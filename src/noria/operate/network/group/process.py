@@ -133,6 +133,19 @@ def change_native(folder: Path, member: Member, native: dict[str, Any], report: 
     return member
 
 
+def change_fleet(folder: Path, member: Member, fleet: dict[str, Any], report: Report) -> Member:
+    """Store a member's settings for agents, and stop its node if they differ from the saved ones."""
+    if fleet == member.fleet:
+        return member
+    if fleet and not member.bond:
+        raise OperationError("--agents needs a bonded miner: repeat `noria network join` with --bond")
+    if fleet.get("agents") in (member.port, member.rpc_port):
+        raise OperationError(f"--agents {fleet['agents']} is another port of this node: choose a free one")
+    stop_for_restart(folder, report)
+    save_member(folder, member := replace(member, fleet=fleet))
+    return member
+
+
 def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, report: Report) -> None:
     """Store this member's list of reporters' programs, and stop its node if the list is new."""
     if has_chain(folder) and (spec := with_programs(folder / NODE / SPEC_FILE, programs)) is not None:

@@ -1,0 +1,61 @@
+"""The options with which a miner takes agents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from noria.node.config import PORT_MAX, check_agents
+from noria.node.errors import InvalidSetting
+from noria.primitives.errors import BadArgument
+
+_option: Final = partial(typer.Option, rich_help_panel="Agents")
+NoAgentsOption = Annotated[bool, _option("--no-agents", help="Forget the saved options for agents.")]
+
+
+@dataclass(frozen=True, slots=True)
+class FleetOptions:
+    """The options that give the settings of `noria.node.config.NodeConfig` with the same names."""
+
+    agents: Annotated[
+        int | None,
+        _option(metavar="PORT", min=0, max=PORT_MAX, help="Take agents on this port; 0 picks a free one."),
+    ] = None
+    agents_host: Annotated[
+        str | None, _option(metavar="IP", help="Listening address for agents.", show_default="as for peers")
+    ] = None
+    agents_only: Annotated[
+        bool | None,
+        _option("--agents-only/--no-agents-only", help="Run no jobs on this machine.", show_default="no"),
+    ] = None
+    batch: Annotated[
+        Path | None, _option(metavar="FILE", help="Submit agents to the batch systems in this TOML file.")
+    ] = None
+
+    def settings(self, saved: Mapping[str, Any] | None = None, *, is_off: bool = False) -> dict[str, Any]:
+        """Return the `saved` settings with these options, or none if the miner `is_off` for agents.
+
+        Raises
+        ------
+        BadArgument
+            If an option is invalid, or contradicts another.
+        """
+        given = {name: value for name, value in asdict(self).items() if value is not None}
+        if is_off:
+            if given:
+                raise BadArgument("--no-agents contradicts the other options for agents: remove it or them")
+            return {}
+        if self.batch is not None:
+            given["batch"] = str(self.batch.expanduser().absolute())
+        settings = {**(saved or {}), **given}
+        try:
+            if given:
+                check_agents(**settings)
+        except InvalidSetting as error:
+            raise BadArgument(error.for_flag()) from None
+        return settings
