@@ -43,6 +43,9 @@ sys.setrecursionlimit(_limit)
 # A program in the background of a shell ignores interrupts, and so would every program that tests start.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# Miners' workers would starve beside the other tests.
+os.environ["NORIA_NICENESS"] = "0"
+
 # Two busy cores say nothing about the code under test. The examples are the same on every run, unless
 # `make soak` asks for new ones.
 settings.register_profile("noria", deadline=None, derandomize=not os.environ.get("NORIA_NEW_SEEDS"))

@@ -12,6 +12,7 @@ from noria.native.jail import process
 from noria.node import doctor
 from noria.primitives.types import GIB, MIB
 from tests.native.jails import require_jail
+from tests.primitives.machine.test_limits import machine
 
 
 def free_port() -> int:
@@ -146,10 +147,8 @@ def test_a_folder_that_cannot_be_written_fails() -> None:
 def test_memory_is_what_the_machine_and_the_group_leave(
     available: int, allowed: str, status: str, tmp_path: Path
 ) -> None:
-    (tmp_path / "meminfo").write_text(f"MemTotal: 1 kB\nMemAvailable: {available // 1024} kB\n")
-    (tmp_path / "memory.max").write_text(allowed + "\n")
-    (tmp_path / "memory.current").write_text(str(100 * MIB))
-    assert doctor.check_memory(tmp_path / "meminfo", tmp_path).status == status
+    machine(tmp_path, {"memory.max": allowed, "memory.stat": f"anon {100 * MIB}"}, free_bytes=available)
+    assert doctor.check_memory(tmp_path).status == status
 
 
 def test_a_check_that_cannot_run_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:

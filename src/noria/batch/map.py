@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
@@ -26,6 +25,7 @@ from noria.client.dispatch.labels import call_label
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams, Repeats
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
 from noria.work.capture.archive import ArchiveTooLarge
@@ -116,7 +116,7 @@ def run_map(
     """
     called = folder.function(read_script(request.script), request.function)
     runtime = python_runtime(called.runtime)
-    count = workers or len(os.sched_getaffinity(0))
+    count = workers or total_cores()
 
     @contextmanager
     def local_runner() -> Iterator[LocalRunner]:

@@ -13,7 +13,6 @@ It runs ordinary functions. `docs/guide/executor.md` lists the differences from 
 
 from __future__ import annotations
 
-import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
@@ -37,6 +36,7 @@ from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
 from noria.client.resume.option import Changed, run_of
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import FUEL_MAX
 from noria.work.folders import compiled_folder
 from noria.work.preludes.call_setup import call_setup
@@ -130,7 +130,7 @@ class LocalExecutor(Executor):
         **refused: Never,
     ) -> None:
         refuse_unknown("LocalExecutor", refused)
-        workers = len(os.sched_getaffinity(0)) if max_workers is None else max_workers
+        workers = total_cores() if max_workers is None else max_workers
         if workers <= 0:
             raise ValueError("max_workers must be greater than 0")
         if not 0 < fuel_limit <= FUEL_MAX:

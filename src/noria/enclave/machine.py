@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 
 from noria.enclave.image import REBUILD, SIZES_GIB, Image, Launch, image_folder, load_images
 from noria.enclave.image_tools import EnclaveUnavailable, Gramine
 from noria.enclave.machine_facts import Machine, check_aesm, check_hardware
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import GIB
 
 
@@ -44,6 +44,6 @@ def fitting_images(images: Sequence[Image], epc_bytes: int) -> list[Image]:
 
 def choose_image(images: Sequence[Image], epc_bytes: int, units: int | None = None) -> Image:
     """Among the images that fit, return the smallest that runs `units`, or else the largest."""
-    wanted = units or len(os.sched_getaffinity(0))
+    wanted = units or total_cores()
     fitting = fitting_images(images, epc_bytes)
     return next((image for image in fitting if image.units >= wanted), fitting[-1])

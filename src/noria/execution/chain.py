@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +30,7 @@ from noria.execution.mempool.rules import HUB_TRANSACTION_BYTES_MAX
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import CHILDREN
 from noria.execution.writer import ChainWriter, HeadRule, StoredHeadChange
+from noria.primitives.machine.limits import total_cores
 
 TRANSFER_GAS: Final = 21_000
 """Minimum gas of any transaction."""
@@ -100,7 +100,7 @@ class ExecutionChain:
         self._lock = asyncio.Lock()
         self._writer = ChainWriter(engine)
         self._writing = ThreadPoolExecutor(1, "noria-chain-write")
-        self._readers = ThreadPoolExecutor(max(2, os.cpu_count() or 2), "noria-chain-read")
+        self._readers = ThreadPoolExecutor(max(2, total_cores()), "noria-chain-read")
         self._admission = TransactionAdmission(self, self._readers, clock)
         self._tasks: list[asyncio.Task[None]] = []
         self._writes: set[asyncio.Task[Any]] = set()

@@ -14,6 +14,8 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, Final
 
+from noria.primitives.machine.limits import total_cores
+
 MAX_FILE_BYTES: Final = 256 * 1024 * 1024
 """File size limit, because a worker holds the parsed file in memory. Official tests are far smaller."""
 
@@ -50,7 +52,7 @@ def run_files(files: Sequence[Path], forks: Sequence[str] | None, jobs: int) -> 
     If a worker dies, each file in flight runs again in its own process, so that only the file that caused the
     crash fails.
     """
-    workers = min(jobs or os.cpu_count() or 1, len(files))
+    workers = min(jobs or total_cores(), len(files))
     chosen = list(forks) if forks else None
     rest = deque(files)
     while rest:

@@ -51,6 +51,8 @@ class MachineSettings:
         Interpreters beside that of this process.
     hidden
         The miner's keys. No folder that calls may read can contain one.
+    niceness
+        What calls add to the niceness of this process.
     """
 
     folder: Path
@@ -60,6 +62,7 @@ class MachineSettings:
     paths: tuple[Path, ...] = ()
     pythons: tuple[Path, ...] = ()
     hidden: tuple[Path, ...] = ()
+    niceness: int = 10
 
 
 class Installer(Protocol):
@@ -169,6 +172,7 @@ class Machine:
         self._lanes: list[_Lane] = []
         self._threads: list[threading.Thread] = []
         self._is_closed = False
+        self._niceness = settings.niceness
         with ExitStack() as stack:
             try:
                 settings.folder.mkdir(parents=True, exist_ok=True)
@@ -262,7 +266,12 @@ class Machine:
             with ExitStack() as stack:
                 packages = self._packages_of(order, stack)
                 jail = Jail(
-                    self._folder / str(next(self._numbers)), self._view, order.call, packages, bootstrap
+                    self._folder / str(next(self._numbers)),
+                    self._view,
+                    order.call,
+                    packages,
+                    bootstrap,
+                    niceness=self._niceness,
                 )
                 stack.callback(self._storage.forget, jail)
                 stack.callback(jail.close)

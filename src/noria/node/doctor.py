@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.primitives.checks import CheckResult
+from noria.primitives.machine.limits import free_memory_bytes, total_memory_bytes
 from noria.primitives.text import mask_unprintable
 from noria.primitives.times import format_time
 from noria.primitives.types import GIB, MIB
@@ -165,20 +166,12 @@ def check_disk(folder: Path) -> CheckResult:
     return CheckResult("disk", "ok", detail)
 
 
-def check_memory(meminfo: Path = Path("/proc/meminfo"), limit: Path = Path("/sys/fs/cgroup")) -> CheckResult:
-    """Check the memory available to the machine and to this process's cgroup."""
-    fields = dict(line.split(":", 1) for line in meminfo.read_text().splitlines() if ":" in line)
-    available = int(fields["MemAvailable"].split()[0]) * 1024
-    detail = f"{_size(available)} available"
-    try:
-        allowed = int((limit / "memory.max").read_text())
-        left = allowed - int((limit / "memory.current").read_text())
-    except (OSError, ValueError):
-        pass  # no readable cgroup limit
-    else:
-        if left < available:
-            available = left
-            detail = f"{_size(left)} left of the {_size(allowed)} that this cgroup may use"
+def check_memory(root: Path = Path("/")) -> CheckResult:
+    """Check the memory that the machine and this process's cgroups have left."""
+    available = free_memory_bytes(root)
+    if available is None:
+        return CheckResult("memory", "warn", "/proc/meminfo cannot be read", "mount /proc")
+    detail = f"{_size(available)} available of {_size(total_memory_bytes(root))}"
     if available < MEMORY_FAIL:
         return CheckResult("memory", "fail", detail, f"a node needs at least {_size(MEMORY_FAIL)}")
     if available < MEMORY_WARN:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass, field, fields
 from typing import Final
 
 from noria.primitives.errors import Error
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import MIB
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
@@ -18,7 +18,7 @@ class InvalidRpcConfig(Error, ValueError):
 
 
 def _default_workers() -> int:
-    return max(2, min(8, os.cpu_count() or 2))
+    return max(2, min(8, total_cores()))
 
 
 @dataclass(frozen=True, slots=True)

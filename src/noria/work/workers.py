@@ -110,6 +110,8 @@ class WorkerPool:
     memory_bytes
         The limit on a worker's private memory while a unit runs, at least `MEMORY_BYTES_MIN`. A model's
         context and the prompt cache are added to it.
+    niceness
+        Lowers the priority of the workers and their sessions; 0 keeps that of this process.
 
     Raises
     ------
@@ -128,12 +130,14 @@ class WorkerPool:
         wall_seconds: float = 3600.0,
         load_seconds: float = 1800.0,
         memory_bytes: int = MEMORY_BYTES,
+        niceness: int = 0,
     ) -> None:
         for name, value, least in (
             ("workers", workers, 1),
             ("queue_limit", queue_limit, 1),
             ("queue_bytes", queue_bytes, 1),
             ("memory_bytes", memory_bytes, MEMORY_BYTES_MIN),
+            ("niceness", niceness, 0),
         ):
             if value < least:
                 raise ValueError(f"{name} must be at least {least}, not {value}")
@@ -144,7 +148,9 @@ class WorkerPool:
             raise ValueError(f"{engine!r} is not an engine; choose one of {', '.join(ENGINES)}")
         if not sys.executable:
             raise ValueError("sys.executable is empty: a pool needs to know which Python starts its workers")
-        settings = WorkerSettings(Path(cache).absolute(), engine, memory_bytes, wall_seconds, load_seconds)
+        settings = WorkerSettings(
+            Path(cache).absolute(), engine, memory_bytes, wall_seconds, load_seconds, niceness
+        )
         self._state = PoolState(workers, lambda: WorkerProcess(settings), queue_limit, queue_bytes)
         # A garbage-collected pool finishes its units and shuts down.
         weakref.finalize(self, self._state.close).atexit = False

@@ -15,6 +15,7 @@ import pytest
 
 from noria.native.jail.seccomp import ARCHITECTURES, DENIED, SOCKET, build_filter
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
+from tests.native.jails import Bench
 
 pytestmark = pytest.mark.slow
 
@@ -175,6 +176,7 @@ def test_folders_with_keys_or_homes_are_refused(tmp_path, monkeypatch):
     ("words", "remedy"),
     [
         ("bwrap: setting up uid map: Permission denied", "apparmor_parser"),
+        ("bwrap: Cannot bind mount /oldroot/usr on /newroot/usr: Invalid argument", "-B /usr"),
         ("bwrap: Unknown option --size", "0.8 or later"),
     ],
 )
@@ -189,3 +191,12 @@ def test_a_jail_that_does_not_start_names_the_remedy(words, remedy, tmp_path, mo
     with pytest.raises(JailUnavailable, match=f"{words}.*{remedy}"):
         Machine(MachineSettings(tmp_path, 1, 1 << 30, 1 << 30), None)
     assert not (tmp_path / "jails").exists()
+
+
+def test_a_call_and_its_session_get_the_machines_niceness(tmp_path):
+    script = "while grep -sqv 'nice 1$' /proc/self/autogroup; do sleep 0.05; done; nice"
+    bench = Bench(tmp_path, niceness=1)
+    try:
+        assert int(bench.stdout(script, seconds=60)) == min(19, os.nice(0) + 1)
+    finally:
+        bench.machine.close()

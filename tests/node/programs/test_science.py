@@ -42,8 +42,7 @@ def test_a_module_of_its_size_is_found_in_a_folder(science: Runtime, tmp_path: P
 async def test_a_small_machine_refuses_the_main_networks_runtimes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "limit").write_text("2000000000\n")
-    monkeypatch.setattr("noria.work.runtimes.memory.CONTAINER_LIMIT", tmp_path / "limit")
+    monkeypatch.setattr("noria.work.runtimes.memory.total_memory_bytes", lambda: 2 * 10**9)
     (tmp_path / "spec").write_bytes(replace(dev_spec([], 1), programs=runtime_programs()).to_json())
     config = NodeConfig(data_dir=tmp_path / "node", spec=tmp_path / "spec", listen=("/ip4/127.0.0.1/tcp/0",))
     with pytest.raises(MachineTooSmall, match=r"needs 4 GB of memory, but this machine has 2\.0 GB"):

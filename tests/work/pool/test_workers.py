@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, CancelledError, wait
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,7 @@ from noria.work.workers import (
     UnitFuture,
     WorkerPool,
 )
+from tests.node.networks import wait_for
 from tests.work.modules import BOMB, ECHO, ENDLESS, FLOOD, NOTHING, SPIN, TRAP, large, place, turns
 
 pytestmark = pytest.mark.slow
@@ -291,6 +293,21 @@ def test_a_worker_that_cannot_start_is_a_failure_of_the_machine(
         monkeypatch.setattr("sys.executable", "/nowhere/python")
         with pytest.raises(MachineFailure, match=r"cannot be started.*No such file"):
             pool.submit(place(folder, NOTHING), b"", 10**6).result(PATIENCE)
+
+
+@pytest.mark.parametrize("niceness", [0, 1])
+def test_a_worker_lowers_all_its_threads_and_its_session(folder: Path, niceness: int) -> None:
+    with WorkerPool(1, cache=folder / "cache", niceness=niceness) as pool:
+        pool.submit(place(folder, NOTHING), b"", 10**6).result(PATIENCE)
+        process = Path(f"/proc/{pool.process_ids()[0]}")
+        session = process / "autogroup"
+        if session.exists():
+            wait_for("the session", lambda: session.read_text().endswith(f" {niceness}\n"), PATIENCE)
+        found = set()
+        for thread in (process / "task").iterdir():
+            with suppress(ProcessLookupError):
+                found.add(os.getpriority(os.PRIO_PROCESS, int(thread.name)))
+    assert found == {min(19, os.nice(0) + niceness)}
 
 
 def test_the_memory_of_a_worker_is_limited(folder: Path) -> None:

@@ -188,8 +188,7 @@ def test_the_science_runtime_is_not_built_unasked(folder: Path) -> None:
 
 @pytest.mark.parametrize("command", [install, rebuild])
 def test_too_little_memory_is_reported_before_the_first_stage(command, tmp_path, monkeypatch) -> None:
-    (tmp_path / "limit").write_text("2000000000\n")
-    monkeypatch.setattr(memory, "CONTAINER_LIMIT", tmp_path / "limit")
+    monkeypatch.setattr(memory, "total_memory_bytes", lambda: 2 * 10**9)
     with pytest.raises(InsufficientMemory, match=r"needs 4 GB of memory, but this machine has 2\.0 GB"):
         command(SCIENCE, progress=lambda stage, part: pytest.fail(stage))
 

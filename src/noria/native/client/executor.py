@@ -48,10 +48,10 @@ from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.errors import InvalidOption
+from noria.primitives.machine.limits import total_memory_bytes
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.preludes.call_setup import call_setup
-from noria.work.runtimes.memory import total_memory_bytes
 
 if TYPE_CHECKING:
     from noria.client.resume.run import Run

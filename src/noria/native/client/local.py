@@ -25,13 +25,13 @@ from noria.native.client.result import NativeResult
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_result, spooled
 from noria.primitives.errors import InvalidOption
+from noria.primitives.machine.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Wei
-from noria.work.runtimes.memory import total_memory_bytes
 
 
 def calls_at_once(limits: Call, max_workers: int | None) -> int:
     """Return how many calls fit in this machine, or raise `InvalidOption` if none does."""
-    cores = len(os.sched_getaffinity(0))
+    cores = total_cores()
     memory = total_memory_bytes()
     if limits.cores > cores:
         raise InvalidOption("cores_per_call", f"must be at most {cores} on this machine, not {limits.cores}")
@@ -65,7 +65,7 @@ class LocalJob:
 
     def __init__(self, max_workers: int | None, *, logs: bool = False) -> None:
         self._logs = LogPublisher(logs, clean=without_reports, attempts_repeat=False)
-        cores = len(os.sched_getaffinity(0))
+        cores = total_cores()
         self.workers = min(cores, max_workers or cores)
         self._folder = PrivateFolder()
         folder = self._folder.path

@@ -15,6 +15,7 @@ from noria.client.errors import ProgramFailed
 from noria.client.remote import Remote
 from noria.native.calls import Call
 from noria.native.client.reports import without_reports
+from noria.primitives.machine.limits import total_cores, total_memory_bytes
 from noria.work.capture.pickled import Pickle
 from noria.work.restore_guest import use_object
 from noria.work.results.decode import printable
@@ -85,10 +86,8 @@ def _machine(process: int) -> tuple[Machine, MachineSettings]:
 
     folder = Path(tempfile.mkdtemp(prefix="noria-remote-"))
     atexit.register(close, shutil.rmtree, folder, True)
-    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    settings = MachineSettings(
-        folder, len(os.sched_getaffinity(0)), memory // 2, shutil.disk_usage(folder).free // 2
-    )
+    memory = total_memory_bytes()
+    settings = MachineSettings(folder, total_cores(), memory // 2, shutil.disk_usage(folder).free // 2)
     machine = Machine(settings, None)
     atexit.register(close, machine.close)
     return machine, settings

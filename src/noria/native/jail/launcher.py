@@ -35,9 +35,9 @@ def expose(command: list[str]) -> None:
         mount(source, command[at], None, _BIND | _RECURSIVE)
 
 
-def main(command: list[str]) -> None:
+def main(niceness: int, command: list[str]) -> None:
     """Replace this process with the command."""
-    os.nice(10)
+    os.nice(niceness)
     os.umask(0o022)
     with open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")
@@ -52,6 +52,6 @@ def main(command: list[str]) -> None:
 
 if __name__ == "__main__":
     try:
-        main(sys.argv[1:])
+        main(int(sys.argv[1]), sys.argv[2:])
     except OSError as error:
         sys.exit(str(error))

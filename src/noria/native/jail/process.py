@@ -21,6 +21,7 @@ from noria.native.jail import launcher, worker
 from noria.native.jail.seccomp import ARCHITECTURES, build_filter
 from noria.native.jail.usage import Meter
 from noria.native.jail.view import ETC, SCRATCH, View
+from noria.primitives.machine.priority import lower_session
 from noria.primitives.text import mask_unprintable
 
 TICK_SECONDS: Final = 0.25
@@ -38,6 +39,10 @@ ALLOW_NAMESPACES: Final = (
     "apparmor_parser -r /usr/share/apparmor/extra-profiles/bwrap-userns-restrict` (on a desktop, that "
     "profile can keep Flatpak programs from saving files); elsewhere, check the sysctls "
     "`user.max_user_namespaces` and `kernel.unprivileged_userns_clone`, or the container's options"
+)
+BIND_FOLDERS: Final = (
+    "this container's root cannot be mounted again, so bind that path into the container. With Apptainer, "
+    "add it to `-B /usr,/etc/ld.so.cache,/etc/alternatives`"
 )
 SYSTEMD: Final = Path("/run/systemd/system")
 TRIAL_LIMITS: Final = {"memory": "memory.max:67108864", "cores": "cpu.max:100000 ", "processes": "pids.max:8"}
@@ -117,12 +122,21 @@ class Jail:
     """
 
     def __init__(
-        self, folder: Path, view: View, call: Call, packages: Sequence[Path], bootstrap: bytes
+        self,
+        folder: Path,
+        view: View,
+        call: Call,
+        packages: Sequence[Path],
+        bootstrap: bytes,
+        *,
+        niceness: int = 0,
     ) -> None:
         self.folder = folder
         self.files = folder / "own" / "files"
         self.tick: Callable[[], None] = lambda: None
         self._meter: Meter | None = None
+        self._niceness = niceness
+        self._autogroup: int | None = None
         self._stack = ExitStack()
         try:
             self._prepare(bootstrap)
@@ -185,6 +199,8 @@ class Jail:
         return bytes(data)
 
     def _transfer(self, move: Callable[[memoryview], int], data: memoryview) -> int:
+        if self._autogroup is not None and lower_session(self._autogroup, self._niceness):
+            self._autogroup = None
         self.tick()
         try:
             if count := move(data):
@@ -234,7 +250,7 @@ class Jail:
         ):
             command = [
                 *(_scope(*limits) if has_scopes() else ()),
-                *(str(view.own.program), "-I", "-S", launcher.__file__),
+                *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),
                 *(bubblewrap, "--seccomp", str(rules.fileno())),
                 *view.options(self.folder, python, packages, call.cores, memory),
                 *(str((python or view.own).program), "-P", "-S", f"{worker.OWN}/worker.py"),
@@ -252,23 +268,26 @@ class Jail:
         self._stack.callback(self._process.kill)
         self._socket.settimeout(START_SECONDS)
         try:
-            folders = socket.recv_fds(self._socket, 1, 2)[1]
+            descriptors = socket.recv_fds(self._socket, 1, 3)[1]
         except TimeoutError:
             raise JailUnavailable(
                 f"the jail has not started in {START_SECONDS} s", "lower the load"
             ) from None
-        for descriptor in folders:
+        for descriptor in descriptors:
             os.set_inheritable(descriptor, False)
             self._stack.callback(os.close, descriptor)
-        if len(folders) != 2:
+        if len(descriptors) < 2:
             words = self._last_words()
             remedy = "let every user read the interpreter and the folders of --native-path"
             if "Unknown option" in words:
                 remedy = INSTALL
+            elif "bind mount" in words and "Invalid argument" in words:
+                remedy = BIND_FOLDERS
             elif "cannot mount" in words:
                 remedy = "run Noria as an ordinary user"
             elif any(sign in words for sign in ("namespace", "uid map", "not permitted")):
                 remedy = ALLOW_NAMESPACES
             raise JailUnavailable(f"the jail does not start ({words})", remedy)
-        self._meter = Meter(*folders)
+        self._meter = Meter(*descriptors[:2])
+        self._autogroup = descriptors[2] if self._niceness and descriptors[2:] else None
         self._socket.settimeout(TICK_SECONDS)

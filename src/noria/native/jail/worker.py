@@ -506,12 +506,15 @@ def main(descriptor: str, tasks: str, *packages: str) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError):  # The limit is lower already.
         resource.setrlimit(resource.RLIMIT_NPROC, (int(tasks), int(tasks)))
-    # Where the kernel shares the processor between sessions, only the session's priority counts.
-    with suppress(OSError), open("/proc/self/autogroup", "w") as session:
-        session.write("10")
+    # The node sets the session's priority, which may take several attempts.
+    session = []
+    with suppress(OSError):
+        session.append(os.open("/proc/self/autogroup", os.O_WRONLY))
     worker = Worker(node, list(packages))
     folders = [os.open(folder, os.O_RDONLY) for folder in ("/proc", "/dev/shm")]
-    socket.send_fds(node, [b"\0"], folders)
+    socket.send_fds(node, [b"\0"], folders + session)
+    for each in session:
+        os.close(each)
     with suppress(EOFError):
         worker.serve()
 

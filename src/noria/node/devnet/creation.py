@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +29,7 @@ from noria.node.storage.bls_keystore import write_keystore
 from noria.node.storage.node_folder import SEED_BYTES, NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import BlsSecretKey, PrivateKey
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import SCIENCE, ensure_installed
@@ -80,7 +80,7 @@ class NetworkPlan:
     nodes: int = 4
     units: int = UNITS
     parameters: ChainParameters = DEVNET
-    workers: int = max(1, (os.cpu_count() or 1))
+    workers: int = field(default_factory=total_cores)
     enclaves: bool = False
     hub: HubParameters = LOCAL_HUB
     oracle: OracleParameters = LOCAL_ORACLE

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
 import shutil
 import threading
 import time
@@ -14,8 +12,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.node.storage.node_folder import NodeFolder
+from noria.primitives.machine.limits import free_memory_bytes, total_cores, total_memory_bytes
 from noria.primitives.times import DAY_SECONDS
-from noria.work.runtimes.memory import total_memory_bytes
 
 SAMPLE_SECONDS: Final = 600
 """The shortest time over which the store's growth is measured."""
@@ -42,10 +40,10 @@ class Machine:
         growth = self._growth(size)
         load = _text(self._root / "proc/loadavg").split()
         return {
-            "cores": len(os.sched_getaffinity(0)),
+            "cores": total_cores(),
             "load": float(load[0]) if load else None,
             "memoryBytes": total_memory_bytes(),
-            "memoryFreeBytes": self._free_memory(),
+            "memoryFreeBytes": free_memory_bytes(self._root),
             "diskBytes": disk.total,
             "diskFreeBytes": disk.free,
             "storeBytes": size,
@@ -77,14 +75,6 @@ class Machine:
         return (
             int(max(size - before, 0) * DAY_SECONDS / (now - then)) if now - then >= SAMPLE_SECONDS else None
         )
-
-    def _free_memory(self) -> int | None:
-        found = re.search(r"MemAvailable:\s+(\d+) kB", _text(self._root / "proc/meminfo"))
-        if found is None:
-            return None
-        # A container sees the host's free memory, but must stay within its own limit.
-        used = re.search(r"^anon (\d+)", _text(self._root / "sys/fs/cgroup/memory.stat"), re.MULTILINE)
-        return max(0, min(int(found[1]) << 10, total_memory_bytes() - (int(used[1]) if used else 0)))
 
     def _celsius(self) -> float | None:
         readings = map(_text, self._root.glob("sys/class/hwmon/*/temp*_input"))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +23,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, pinned
 
@@ -116,7 +116,7 @@ def _host(node: FullNode, miner: Address) -> EnclaveHost:
         raise InvalidConfiguration(
             f"enclave: runs only this release's Python, which {node.spec.name} does not pin: omit --enclave"
         )
-    units = config.job_workers or len(os.sched_getaffinity(0))
+    units = config.job_workers or total_cores()
     if node.spec.simulated_enclaves:
         folder = node.folder.path / "enclave"
         science = node.programs[pinned(SCIENCE).program_id] if pins_science(node.spec) else None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from typing import TYPE_CHECKING, Final
 
 from noria._core import NoriaError
@@ -15,6 +14,7 @@ from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
+from noria.primitives.machine.limits import total_cores
 from noria.work.runtimes import RuntimeProblem, ensure_installed
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ READERS_MAX: Final = 8
 def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -> Host:
     """Start a node's host in the background. Closing the node's `signers` stops it."""
     config = node.config
-    readers = min(config.job_workers or len(os.sched_getaffinity(0)), READERS_MAX)
+    readers = min(config.job_workers or total_cores(), READERS_MAX)
     runner = Runner(readers + 1, cache=node.cache)
     node.signers.push_async_callback(runner.close)
     host = Host(

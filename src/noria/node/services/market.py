@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -41,8 +40,9 @@ from noria.node.storage.bls_keystore import read_password_file
 from noria.primitives.addresses import parse_address
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
+from noria.primitives.machine.limits import total_cores, total_memory_bytes
+from noria.primitives.machine.priority import job_niceness
 from noria.primitives.types import Address, Hash32
-from noria.work.runtimes.memory import total_memory_bytes
 from noria.work.units.ids import ProgramId
 from noria.work.units.receipts import WeightRules
 from noria.work.workers import WorkerPool
@@ -122,8 +122,8 @@ async def start_market(
         program_bytes_max=rules.parameters.program_bytes_max,
     )
     stack.callback(uploads.close)
-    workers = config.job_workers or len(os.sched_getaffinity(0))
-    pool = await asyncio.to_thread(WorkerPool, workers, cache=node.cache)
+    workers = config.job_workers or total_cores()
+    pool = await asyncio.to_thread(WorkerPool, workers, cache=node.cache, niceness=job_niceness())
     stack.push_async_callback(asyncio.to_thread, pool.close, cancel_queued=True, stop_running=True)
     signing = ReceiptSigner(
         rules.genesis_root, key, blake3(SECRET_TAG + key.secret), partial(job_weight_rules, chain.execution)

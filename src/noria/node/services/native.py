@@ -21,8 +21,9 @@ from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
 from noria.native.packages import Packages
 from noria.primitives.addresses import parse_address
+from noria.primitives.machine.limits import total_memory_bytes
+from noria.primitives.machine.priority import job_niceness
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.runtimes.memory import total_memory_bytes
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
@@ -68,6 +69,7 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         storage_bytes=part,
         paths=tuple(map(Path, config.native_paths)),
         pythons=tuple(map(Path, config.native_pythons)),
+        niceness=job_niceness(),
         hidden=tuple(Path(path) for path in secrets if path is not None),
     )
     packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)

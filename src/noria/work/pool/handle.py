@@ -139,6 +139,8 @@ class WorkerSettings:
         The wall-clock timeout for a unit.
     load_seconds
         The timeout for starting a worker and compiling a program.
+    niceness
+        What a worker adds to the niceness of its pool's process.
     """
 
     cache: Path
@@ -146,6 +148,7 @@ class WorkerSettings:
     memory_bytes: int
     unit_seconds: float
     load_seconds: float
+    niceness: int = 0
 
 
 class UnitOrder(Protocol):
@@ -389,7 +392,7 @@ def start_worker(
     root = Path(noria.__file__).resolve().parent.parent
     arguments = (
         *(root, descriptor, os.getpid(), settings.cache, settings.engine),
-        *(settings.memory_bytes, COMPILER_BYTES),
+        *(settings.memory_bytes, COMPILER_BYTES, settings.niceness),
     )
     return subprocess.Popen(
         # Isolated mode without site packages starts faster and skips the user's start-up hooks.

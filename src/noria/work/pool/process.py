@@ -22,6 +22,7 @@ from functools import cached_property
 from typing import Final
 
 from noria import _core
+from noria.primitives.machine.priority import RETRY_SECONDS, lower_session
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Channel, ChannelClosed, Frame
@@ -46,7 +47,11 @@ class _Missing(Exception):
 
 def main(kind: type[Worker] | None = None) -> None:
     """Serve a pool with a `Worker` of some `kind`. `start_worker` supplies the command-line arguments."""
-    descriptor, pool, cache, engine, memory_bytes, compiler_bytes = sys.argv[1:]
+    descriptor, pool, cache, engine, memory_bytes, compiler_bytes, niceness = sys.argv[1:]
+    # Each thread has its own niceness, and inherits it at its start.
+    os.nice(int(niceness))
+    if int(niceness):
+        threading.Thread(target=_lower_session, args=(int(niceness),), daemon=True).start()
     # The pool handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -68,6 +73,12 @@ def main(kind: type[Worker] | None = None) -> None:
     threading.stack_size(STACK_BYTES)
     threading.Thread(target=serve, daemon=True).start()
     _end_with_pool(int(descriptor), int(pool))
+
+
+def _lower_session(niceness: int) -> None:
+    with suppress(OSError), open("/proc/self/autogroup", "wb") as file:  # noqa: PTH123
+        while not lower_session(file.fileno(), niceness):
+            time.sleep(RETRY_SECONDS)
 
 
 def _end_with_pool(descriptor: int, pool: int) -> None:

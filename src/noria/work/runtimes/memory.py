@@ -2,23 +2,9 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import suppress
-from pathlib import Path
-from typing import Final
-
+from noria.primitives.machine.limits import total_memory_bytes
 from noria.work.runtimes.catalogue import RuntimePin
 from noria.work.runtimes.errors import InsufficientMemory
-
-CONTAINER_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
-
-
-def total_memory_bytes() -> int:
-    """Return the memory of the machine, or the limit of its container if that is lower."""
-    total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    with suppress(OSError, ValueError):
-        total = min(total, int(CONTAINER_LIMIT.read_text()))
-    return total
 
 
 def require_memory(pin: RuntimePin) -> None:
