@@ -21,6 +21,7 @@ from noria.market.messages import MODELS_MAX
 from noria.market.miner import assignment, assignment_table, interval_set, self_check
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
+from noria.market.miner.scheduling import turns
 from noria.market.miner.storage import folders as folder_store
 from noria.market.miner.storage import journal
 from noria.market.miner.storage import uploads as upload_store
@@ -189,6 +190,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "UnitScheduler._model_units": lambda owner, target: owner.workers * 2,
     "UnitScheduler._extra": lambda owner, target: owner.workers * BURST_UNITS,
     "UnitScheduler._ended": lambda owner, target: owner.running,
+    "Turns._accounts": of(turns, "ACCOUNTS_MAX"),
     "OfferedModels._found": at_most(2 * MODELS_MAX),
     "OfferedModels._installs": at_most(1),
     "Streams._units": of(assignment, "UNRELEASED_MAX"),
@@ -197,6 +199,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "Assignment.units": of(assignment, "WINDOW"),
     "Assignment._queue": of(assignment, "WINDOW"),
     "Assignment._held": of(assignment, "UNRELEASED_MAX"),
+    "Assignment.logs": lambda owner, target: len(owner.units) + len(owner.results),
     "Assignment.results": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
     "Assignment.failures": lambda owner, target: assignment.FAILURES_MAX + assignment.WINDOW,
     "Assignment.offers": of(settlement, "OFFERS_MAX"),

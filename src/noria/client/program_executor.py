@@ -179,7 +179,7 @@ class ProgramExecutor:
         timeout
             Seconds from now after which a missing output raises `TimeoutError`.
         buffersize
-            Maximum number of units with unread outputs; 512 by default.
+            Maximum number of units with unread outputs; 512 by default, and more on large miners.
 
         Raises
         ------
@@ -199,7 +199,8 @@ class ProgramExecutor:
             label = chunk_label(self._name, [[data]], index)
             return self._job.calls.start(self._start, data, Origin(submission, index), label=label)
 
-        return self._job.calls.map(start, enumerate(inputs), buffersize or WINDOW, timeout, is_lazy=True)
+        window = buffersize or (lambda: self._job_thread.map_window(WINDOW))
+        return self._job.calls.map(start, enumerate(inputs), window, timeout, is_lazy=True)
 
     def estimate(self, sample: Iterable[bytes]) -> NetworkEstimate:
         """Run representative inputs locally; return fuel, time and price per unit, including the royalty.

@@ -1,4 +1,4 @@
-"""The name and transport limits of the work protocol, which carries `noria.market.messages`."""
+"""The name and limits of the work protocol, which carries `noria.market.messages`."""
 
 from __future__ import annotations
 
@@ -12,6 +12,17 @@ WORK_LIMITS: Final = TransportLimits(
     peer_requests=Budget(1_000, 2_000), peer_requests_open=32, validation_seconds=10.0
 )
 """Transport limits for miners and requesters. Polling for results needs more requests than chain sync."""
+OUTSTANDING_MAX: Final = 60
+"""Most unreleased units of a job at an ordinary miner, which stops starting units at a few more."""
+LARGE_WINDOW: Final = 3_072
+"""The `Welcome.window` of a large miner. It starts two units per worker, and its workers may change."""
+
+
+def units_ahead(workers: int, window: int) -> int:
+    """Return how many units of one job a miner starts before it is paid, given its `Welcome`."""
+    if window < LARGE_WINDOW:
+        return OUTSTANDING_MAX
+    return max(OUTSTANDING_MAX, min(2 * workers, LARGE_WINDOW))
 
 
 def work_protocol(genesis_root: Hash32) -> ProtocolSpec:

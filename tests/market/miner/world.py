@@ -94,6 +94,9 @@ class Miner:
     market: MarketChain | None = None
     start_native: Callable[[Miner], AbstractAsyncContextManager[NativeHost]] | None = None
     gets_logs: Callable[[bytes], Awaitable[bool]] | None = None
+    cluster: Any = None
+    batch_cores: int = 0
+    cores_per_member: int | None = None
     commit_seconds: int | None = None
     """By default a group's interval on the real contracts, and none on a `FakeChain`."""
     service: MinerService = field(init=False)
@@ -135,6 +138,9 @@ class Miner:
             pause=Pause(self.folder) if self.can_pause else None,
             native=native,
             gets_logs=self.gets_logs,
+            cluster=self.cluster,
+            batch_cores=self.batch_cores,
+            cores_per_member=self.cores_per_member,
         )
         self.service = MinerService(context, self.transport, PROTOCOL, roots_in_window=self.roots_in_window)
         await self.service.start()

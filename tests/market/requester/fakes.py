@@ -32,6 +32,7 @@ from noria.market.messages import (
     Ordered,
     Piece,
     Put,
+    Quote,
     Read,
     Refused,
     Result,
@@ -44,6 +45,7 @@ from noria.market.messages import (
     encode_message,
     missing_bits,
 )
+from noria.market.protocol import LARGE_WINDOW
 from noria.market.requester.errors import NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
@@ -168,7 +170,9 @@ class FakeMiner:
     async def handle(self, data: bytes, session_key: Address, peer: str) -> bytes:
         self.requests += 1
         request = decode_request(data)
-        assert not isinstance(request, Ask)
+        if isinstance(request, Ask):
+            assert self.behaviour.window == LARGE_WINDOW
+            return encode_message(Quote(VERSION, self.address, str(PRICE), self.behaviour.workers, 0, 0))
         if isinstance(request, Tail):
             raise RequestRefused("malformed: like an older release, this miner has no live logs")
         assignment = self.assignments.get((request.job, request.k))

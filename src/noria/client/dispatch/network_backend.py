@@ -87,11 +87,13 @@ class NetworkBackend:
         function.begin_map(items)
         if function.runtime != STANDARD.runtime:
             self.inputs.require(function.name, function.runtime, function.libraries)
+        widen = self._job.thread.map_window
         if chunksize is not None:
-            return MapPlan(partial(self._start_fixed, function, chunksize), WINDOW)
+            return MapPlan(partial(self._start_fixed, function, chunksize), partial(widen, WINDOW))
         sizer = ChunkSizer(self._job.thread.facts.number("unit_fuel_max"))
         start = partial(self._start_automatic, function, sizer.unit_fuel)
-        return MapPlan(start, sizer.window, sizer.size, partial(_note, function.name, sizer))
+        note = partial(_note, function.name, sizer)
+        return MapPlan(start, partial(sizer.window, widen), sizer.size, note)
 
     def start_archive(
         self, name: str, archive: bytes, conclude: Callable[[Outcome], Any], shared: bytes, label: str

@@ -14,7 +14,7 @@ from concurrent.futures import CancelledError
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
@@ -63,6 +63,7 @@ from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
+from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
@@ -84,6 +85,9 @@ CLOSE_SECONDS: Final = 60.0
 """Time allowed for closing a job after its last unit."""
 HURRY_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 1.0
+MAP_UNITS_PER_WORKER: Final = 3
+MAP_UNITS_MAX: Final = 4_096
+"""The window of a map on large miners. Their claims must not decide this machine's use of memory."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -97,6 +101,8 @@ class _Runner(Protocol):
     def state(self) -> str: ...
     @property
     def row(self) -> int | None: ...
+    @property
+    def lifecycle(self) -> JobLifecycle[Any] | None: ...
     def add(self, unit: WorkUnit, /) -> None: ...
     def stop(self, unit: WorkUnit, /) -> None: ...
     def view(self) -> JobView: ...
@@ -340,6 +346,13 @@ class JobThread:
     def row(self) -> int | None:
         """The job's row in the journal."""
         return None if self._runner is None else self._runner.row
+
+    def map_window(self, usual: int) -> int:
+        """Return how many units a map keeps in flight: the `usual` number, or enough for large miners."""
+        lifecycle = None if self._runner is None else self._runner.lifecycle
+        assignments = [] if lifecycle is None else list(lifecycle.roster.current)
+        workers: int = sum(each.channel.large_workers for each in assignments if not each.channel.is_over)
+        return max(usual, min(MAP_UNITS_PER_WORKER * workers, MAP_UNITS_MAX))
 
     def view(self) -> JobView:
         """Return the job's snapshot."""

@@ -107,10 +107,10 @@ class ChunkSizer:
                 )
                 self._rate = SMOOTHING * self._rate + (1 - SMOOTHING) * rate
 
-    def window(self) -> int:
+    def window(self, widen: Callable[[int], int] = int) -> int:
         """Return how many units may be queued or running: few until the first measurement."""
         with self._lock:
-            return WINDOW_UNKNOWN if self._fuel is None else WINDOW
+            return WINDOW_UNKNOWN if self._fuel is None else widen(WINDOW)
 
     def size(self) -> int:
         """Return the number of calls for the next unit: 1 until the first measurement."""

@@ -55,7 +55,9 @@ from noria.work.units.receipts import Status
 WINDOW: Final = 512
 """Most units per assignment that are ordered but not yet released."""
 UNRELEASED_MAX: Final = 64
-"""Most started but unpaid units per assignment. Bounds the miner's loss."""
+"""Most started but unpaid units per assignment at a small miner, and for a stranger at first."""
+CREDIT_SECONDS: Final = 1.0
+"""A large miner starts one more unpaid unit for each such time that a stranger's job has paid for."""
 UNACKNOWLEDGED_MAX: Final = 2_048
 UNACKNOWLEDGED_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
@@ -98,8 +100,12 @@ class Assignment:
         The reason why work is suspended although the job continues; normally empty.
     paid, credited
         Wei paid and credit earned in fuel, also in blocks that are not final.
-    spent_seconds
-        Worker time used, for fair scheduling.
+    unreleased_max, is_trusted
+        Most started but unpaid units, which bounds the miner's loss; and whether the job gets them at once.
+    output_bytes
+        The length of the latest output, if it is in the blob store; otherwise 0.
+    unplaced
+        The started units that waited for a machine at the latest poll. The requester sees them as queued.
     logs
         The live logs of started units, until they fail or their results are acknowledged.
     stale_outputs
@@ -133,10 +139,13 @@ class Assignment:
         self.closing = False
         self.problem = ""
         self.flush = False
-        self.spent_seconds = 0.0
+        self.unreleased_max = UNRELEASED_MAX
+        self.is_trusted = self.is_native
+        self.output_bytes = 0
         self.paid = record.paid
         self.credited = record.credited
         self.note = ""
+        self.unplaced = 0
         self.offers: list[BatchOffer] = []
         self.units: dict[int, OrderedUnit] = {}
         self.results: dict[int, UnacknowledgedResult] = {}
@@ -151,6 +160,7 @@ class Assignment:
         self._abandoned = AbandonedUnits()
         self._held: deque[OrderedUnit] = deque()
         self._unrevealed = 0
+        self._paid_seconds = 0.0
         self._inline_bytes = 0
         self._unacknowledged_bytes = 0
         self._poll = LongPoll()
@@ -267,7 +277,7 @@ class Assignment:
         # Reserve a range for each unit in flight: a later failure would leave a gap in the receipts.
         if not self.record.spent.has_capacity(len(self.units) + 1):
             return Refused(number, "full", "unit numbers are too scattered: use consecutive numbers")
-        if len(self._held) >= UNRELEASED_MAX:
+        if len(self._held) >= self._credit:
             return Refused(
                 number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei"
             )
@@ -305,11 +315,23 @@ class Assignment:
         """Number of started but unreleased units, including abandoned ones."""
         return self.running + self._unrevealed + len(self._held) + self.streams.finished + self.abandoned
 
+    @property
+    def _credit(self) -> int:
+        """The number of unreleased units at which no further one starts."""
+        if self.is_trusted:
+            return self.unreleased_max
+        return min(self.unreleased_max, UNRELEASED_MAX + int(self._paid_seconds / CREDIT_SECONDS))
+
     def may_begin(self) -> bool:
         """Return whether a queued unit may start."""
+        if not self._queue or not self._is_accepting:
+            return False
         # The machine's cores bound the running native calls.
         unreleased = self.unreleased - (self.running if self.is_native else 0)
-        return bool(self._queue) and self._is_accepting and unreleased < UNRELEASED_MAX
+        if self.next_unit.stream is not None and unreleased >= UNITS_MAX:
+            return False  # One `Followed` must hold all streams.
+        # Two miners whose commitments wait for each other's queues still advance, one unit at a time.
+        return unreleased < (self.unreleased_max if unreleased == self._unrevealed else self._credit)
 
     @property
     def next_call(self) -> NativeOrder | None:
@@ -337,6 +359,7 @@ class Assignment:
             return
         unit.finished = finished
         unit.future = None
+        self.output_bytes = finished.output_bytes if finished.output is None else 0
         if not self._weight(unit, finished):
             unit.parts, unit.has_input = (), False  # Only a work certificate needs the input again.
         if unit.commit_first:
@@ -429,7 +452,7 @@ class Assignment:
             if unit is None or unit.state is UnitStage.RELEASING:
                 continue
             if spent_seconds := unit.spent_seconds:
-                self._abandoned.add(spent_seconds)
+                self._abandoned.add(unit.cores * spent_seconds)
             if unit.state is UnitStage.RUNNING:
                 running.append(unit)
             elif unit.state is UnitStage.QUEUED:
@@ -496,7 +519,8 @@ class Assignment:
         if unit.native is not None:
             unit.native.mark_paid()
         unit.state = UnitStage.RELEASING
-        self._abandoned.offset(unit.spent_seconds)
+        self._abandoned.offset(unit.cores * unit.spent_seconds)
+        self._paid_seconds += unit.spent_seconds
         return record
 
     def released(self, records: Sequence[ReceiptRecord]) -> None:
@@ -554,12 +578,13 @@ class Assignment:
             ]
             has_more = len(results) < len(self.results) or len(failures) < len(self.failures)
             self._poll.mark_sent(has_more=has_more)
+        unplaced = min(self.unplaced, self.running)
         return Collected(
             results=results,
             seals=commitments,
             failures=failures,
-            running=self.running,
-            queued=self.queued,
+            running=self.running - unplaced,
+            queued=self.queued + unplaced,
             held=len(self._held),
             needed=str(self.needed),
             earned=str(self.durable_earned),

@@ -15,6 +15,7 @@ from noria.market.miner.model_offers import ModelOffers
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
+from noria.market.miner.scheduling.cluster import Cluster
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.terms import MarketChain
@@ -54,6 +55,11 @@ class MinerContext:
         Runs the calls of native jobs, if the owner consents and the jail works.
     gets_logs
         Says whether a requester may read the logs of running sandbox units. Without it, none may.
+        A large miner trusts the same requesters with unpaid work on all its cores.
+    cluster, batch_cores
+        Takes the ordinary units in place of `pool`; and the most cores that batch systems may add to it.
+    cores_per_member
+        Most cores that the jobs of one account use at once; None for no limit.
     """
 
     access: ChainAccess
@@ -74,6 +80,9 @@ class MinerContext:
     pause: Pause | None = None
     native: NativeHost | None = None
     gets_logs: Callable[[Address], Awaitable[bool]] | None = None
+    cluster: Cluster | None = None
+    batch_cores: int = 0
+    cores_per_member: int | None = None
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:
         """Return the store for an assignment's inputs and folders."""

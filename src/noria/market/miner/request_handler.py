@@ -52,7 +52,7 @@ from noria.market.messages import (
 )
 from noria.market.miner import admission
 from noria.market.miner.admission import Declined
-from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
+from noria.market.miner.assignment import UNRELEASED_MAX, WINDOW, Assignment
 from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTable
 from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confidential
 from noria.market.miner.context import MinerContext
@@ -106,6 +106,7 @@ class WorkRequestHandler:
         self._signer = context.signer
         self._domain = context.domain
         self._clock = context.clock
+        self._trusts = context.gets_logs
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
@@ -222,7 +223,7 @@ class WorkRequestHandler:
             version=VERSION,
             miner=self._signer.key.address,
             ask_price=str(self.ask_price or 0),
-            workers=self._assignments.scheduler.workers,
+            workers=self._assignments.scheduler.announced_workers,
             running=self._assignments.scheduler.running,
             queued=self._assignments.scheduler.queued,
         )
@@ -244,7 +245,9 @@ class WorkRequestHandler:
     async def _hello(self, hello: Hello, peer: PeerId) -> Welcome:
         admission.check_version(hello)
         is_confidential = hello.details == CONFIDENTIAL_DETAILS
-        workers = self._enclave().workers if is_confidential else self._assignments.scheduler.workers
+        workers = (
+            self._enclave().workers if is_confidential else self._assignments.scheduler.announced_workers
+        )
         if self._hellos.locked():
             raise Declined("busy", "too many concurrent Hello requests: try again later")
         async with self._hellos, self._hello_lock:
@@ -267,6 +270,8 @@ class WorkRequestHandler:
                 active = await self._assignments.admit(Hash32(hello.program), job, on_chain)
             elif job.state is JobState.ENDED or active.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
+            if self._assignments.scheduler.is_large and self._trusts and not active.assignment.is_native:
+                active.assignment.is_trusted = await self._trusts(job.requester)
         assignment = active.assignment
         assignment.is_canonical = True
         assignment.job = job
@@ -278,7 +283,7 @@ class WorkRequestHandler:
             version=VERSION,
             miner=self._signer.key.address,
             workers=workers,
-            window=assignment.window,
+            window=WINDOW if is_confidential else assignment.window,
             next_index=assignment.record.next_index,
             earned=str(assignment.durable_earned),
             committed=str(assignment.on_chain.committed),
@@ -331,9 +336,16 @@ class WorkRequestHandler:
         return [
             admission.check_blobs(unit, sizes)
             or assignment.check_limits(unit)
-            or await host.prepare(assignment, unit)
+            or self._within_quota(unit, await host.prepare(assignment, unit))
             for unit in units
         ]
+
+    def _within_quota(self, unit: Unit, call: NativeOrder | Refused) -> NativeOrder | Refused:
+        quota = self._assignments.scheduler.cores_per_member
+        if not quota or isinstance(call, Refused) or call.is_known or call.cores <= quota:
+            return call
+        message = f"the call needs {call.cores} cores, and this miner gives each member at most {quota}"
+        return Refused(unit.number, "machine", message)
 
     async def _folders(
         self, assignment: Assignment, order: Order, uses: ExitStack
@@ -444,6 +456,7 @@ class WorkRequestHandler:
         elif collect.wait_milliseconds and loop.time() - active.answered_seconds < 2 * GATHER_SECONDS:
             await asyncio.sleep(GATHER_SECONDS)
         active.answered_seconds = loop.time()
+        assignment.unplaced = self._assignments.scheduler.unplaced(assignment)
         assignment.note = self._note(assignment)
         return True
 

@@ -1,8 +1,9 @@
 """Fair scheduling of units: pick the next unit, assemble its input, run it and record the outcome.
 
-The assignment with the least worker time runs next, so no job waits behind another job's queue. The pool
+The account with the least worker time runs next, so no job waits behind another job's queue. The pool
 holds only a few units per worker. The others stay queued, where cancelling them is free. Native calls take
-their turns among the sandbox's units, and reserve cores that the pool then leaves idle.
+their turns among the sandbox's units, and reserve cores that the pool then leaves idle. A cluster finds the
+cores and the memory itself, so the scheduler only limits how much it gets.
 
 Waking the event loop for each short unit costs a good part of the unit's own time. An assignment that has the
 miner to itself therefore runs such units in bursts, and the loop collects their results together.
@@ -22,12 +23,15 @@ from typing import Any, Final
 import structlog
 
 from noria.market.messages import FOLDER_MISSING, INLINE_BYTES_MAX, KEY_MISSING, LOG_BYTES_MAX, BlobPart
-from noria.market.miner.assignment import Assignment
+from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.context import MinerContext
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.native import NativeHost
+from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, ClusterLoad
+from noria.market.miner.scheduling.turns import Turns
 from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
+from noria.market.protocol import LARGE_WINDOW, units_ahead
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
@@ -57,6 +61,8 @@ OUTPUT_BYTES_MAX: Final = 64 << 20
 """The sandbox's limit. The assignment's quota must have this much room for each unit of a burst."""
 JOIN_BYTES_MAX: Final = 1 << 20
 """Largest input to concatenate on the event loop. Larger inputs use a thread."""
+SPARE_UNITS: Final = 4
+"""A miner starts this many more unpaid units than a requester orders at once."""
 
 _log = structlog.get_logger(__name__)
 
@@ -91,13 +97,16 @@ class UnitScheduler:
         on_unit_done: Callable[[Assignment], object],
         self_check: SelfCheck | None,
     ) -> None:
-        pool = context.pool
-        workers = context.workers
+        cluster = context.cluster
+        pool = context.pool if cluster is None else cluster
+        workers = context.workers if cluster is None else cluster.workers
         enclave = context.enclave
         self._uploads = context.uploads
         self._on_unit_done = on_unit_done
         self._self_check = self_check
-        self.workers = workers
+        self._batch_cores = context.batch_cores
+        self._cluster = None if cluster is None else ClusterLoad(has_batch=context.batch_cores > 0)
+        self.cores_per_member = context.cores_per_member
         self.enclave = enclave
         self.models = context.models
         self.native = context.native
@@ -111,13 +120,27 @@ class UnitScheduler:
         self._tasks = BackgroundTasks("work")
         self._loop = asyncio.get_running_loop()
         self._closed = False
-        self._virtual_seconds = 0.0
+        self._turns = Turns()
         self._ended: deque[tuple[OrderedUnit, Future[Any]]] = deque()
         self._short: Assignment | None = None
         """The assignment of the latest unit, if that unit was short."""
         self._extra: dict[OrderedUnit, None] = {}
         self._burst: asyncio.TimerHandle | None = None
         self._has_progress = False
+        self.is_large = cluster is not None or workers * UNITS_PER_WORKER > UNRELEASED_MAX
+        if cluster is not None:
+            cluster.watch(lambda: self._resize(cluster.workers))
+
+    @property
+    def workers(self) -> int:
+        """Number of cores for ordinary units and native calls at present, possibly 0."""
+        return self._ordinary.workers
+
+    @property
+    def announced_workers(self) -> int:
+        """The cores for which a requester should order. Older clients ask only once."""
+        workers = max(1, self.workers, min(self._batch_cores, COLD_WORKERS))
+        return min(workers, self.cores_per_member or workers)
 
     @property
     def running(self) -> int:
@@ -131,8 +154,25 @@ class UnitScheduler:
 
     def add(self, assignment: Assignment) -> None:
         """Start scheduling an assignment."""
-        assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
         self._assignments[assignment.record.id] = assignment
+        self._widen(assignment)
+
+    def _widen(self, assignment: Assignment) -> None:
+        """Let one job fill a large miner. The limit never falls, because ordered units rely on it."""
+        if self.is_large:
+            assignment.window = LARGE_WINDOW
+            wanted = units_ahead(self.announced_workers, LARGE_WINDOW) + SPARE_UNITS
+            assignment.unreleased_max = max(assignment.unreleased_max, wanted)
+
+    def _resize(self, workers: int) -> None:
+        assert self._cluster is not None
+        self._ordinary.workers = workers
+        if workers:
+            self._cluster.end_waits()
+        for assignment in self._assignments.values():
+            self._widen(assignment)
+            assignment.notify()
+        self.fill()
 
     def remove(self, assignment: Assignment) -> None:
         """Stop scheduling an assignment."""
@@ -161,31 +201,53 @@ class UnitScheduler:
     def _is_ready(self, assignment: Assignment) -> bool:
         if not assignment.may_begin():
             return False
-        if (call := assignment.next_call) is not None:
-            return call.is_known or (
-                self.native is not None and self.native.has_storage(assignment.job.requester)
-            )
-        return self._lane(assignment).has_room and self._uploads.has_output_quota(assignment.record.id)
+        unit = assignment.next_unit
+        if unit.native is not None and unit.native.is_known:
+            return True
+        quota = self.cores_per_member
+        if quota and self._turns.account_cores(assignment) + unit.cores > quota:
+            return False
+        if unit.native is not None:
+            return self.native is not None and self.native.has_storage(assignment.job.requester)
+        has_room = self._is_for_cluster(assignment) or self._lane(assignment).has_room
+        return has_room and self._has_storage(assignment)
+
+    def _has_storage(self, assignment: Assignment) -> bool:
+        """Return whether the quota allows another unit. Many at once need room for their likely outputs."""
+        expected_bytes = assignment.running * assignment.output_bytes
+        if expected_bytes and assignment.running >= UNRELEASED_MAX:
+            return expected_bytes < self._uploads.free_bytes(assignment.record.id)
+        return self._uploads.has_output_quota(assignment.record.id)
+
+    def _is_for_cluster(self, assignment: Assignment) -> bool:
+        return self._cluster is not None and assignment.keys is None
+
+    def _within_cluster(self, ready: list[Assignment], cluster: ClusterLoad) -> list[Assignment]:
+        jobs = sum(bool(each.units) for each in self._assignments.values())
+        return [
+            each
+            for each in ready
+            if _needs_no_cores(each)
+            or cluster.has_room(each.next_unit, self.workers, self._turns.job_cores(each), jobs)
+        ]
 
     def _fitting(self, ready: list[Assignment]) -> list[Assignment]:
         """Hold back all models while the one whose turn it is lacks memory, so that it cannot starve."""
         models = {each: model for each in ready if (model := self.model(each)) is not None}
         if self.models is None or not models:
             return ready
-        if self.models.fit([*self._model_units.values(), models[min(models, key=_turn)]]):
+        if self.models.fit([*self._model_units.values(), models[min(models, key=self._turns.rank)]]):
             return ready
         return [each for each in ready if each not in models]
 
     def _with_cores(self, ready: list[Assignment], host: NativeHost) -> list[Assignment]:
         """Hold back what lacks cores, and what would take those for which an earlier turn waits."""
         calls = {each: call for each in ready if (call := each.next_call) is not None}
-        startable = [
-            each for each in ready if each.keys is not None or (each in calls and calls[each].is_known)
-        ]
+        startable = list(filter(_needs_no_cores, ready))
         in_pool = self._ordinary.in_pool
         load = host.load
         is_blocked = False
-        for each in sorted(set(ready).difference(startable), key=_turn):
+        for each in sorted(set(ready).difference(startable), key=self._turns.rank):
             if (call := calls.get(each)) is None:
                 if self._fits_beside(host.reserved_bytes, self.model(each)):
                     fits = not load or load + in_pool < self.workers
@@ -203,7 +265,10 @@ class UnitScheduler:
         models = [*self._model_units.values(), *filter(None, [model])]
         return self.models is None or not models or self.models.fit(models, reserved_bytes)
 
-    def _leave_pool(self, unit: OrderedUnit) -> None:
+    def _leave_pool(self, unit: OrderedUnit, seconds: float = 0.0) -> None:
+        self._turns.end(unit, seconds)
+        if self._cluster is not None and unit.assignment.keys is None:
+            self._cluster.count(unit, -1)
         self._lane(unit.assignment).in_pool -= 1
         self._model_units.pop(unit, None)
         self._extra.pop(unit, None)
@@ -213,8 +278,14 @@ class UnitScheduler:
             return self._calls
         return self._ordinary if assignment.keys is None else self._confidential
 
+    def unplaced(self, assignment: Assignment) -> int:
+        """Return how many of an assignment's started units wait for a machine of the cluster."""
+        return assignment.running if self._is_for_cluster(assignment) and not self.workers else 0
+
     def note(self, assignment: Assignment) -> str:
-        """Describe the progress of loading a program or installing packages; empty if there is none."""
+        """Describe what started units wait for: a machine, their program or packages; empty if nothing."""
+        if assignment.unplaced == assignment.running:
+            return WAITING
         if assignment.is_native:
             notes = (unit.native.note for unit in assignment.units.values() if unit.native)
             return next(filter(None, notes), "")
@@ -229,17 +300,30 @@ class UnitScheduler:
     def fill(self) -> None:
         """Submit queued units until the pools are full."""
         self._fill_in_turn()
+        if self._cluster is not None:
+            if not self.workers:
+                self._fail_overdue(self._cluster)
+            return
         if self._short is not None and not self._ordinary.has_room:
             self._fill_burst(self._short)
         if self._burst is None and self._ordinary.in_pool > self.workers * UNITS_PER_WORKER:
             self._burst = self._loop.call_later(BURST_SECONDS, self._check_burst)
             self._has_progress = False
 
+    def _fail_overdue(self, cluster: ClusterLoad) -> None:
+        """End a long wait for the first agent, which the sandbox's clients would take for progress."""
+        for each in self._assignments.values():
+            is_waiting = self._lane(each) is self._ordinary and (each.running or each.queued)
+            if is_waiting and cluster.is_overdue(each):
+                numbers = [unit.number for unit in each.units.values() if unit.finished is None]
+                message = f"this miner has had no agent for {cluster.wait_seconds / 60:,.0f} minutes"
+                self.cancel(each, numbers, "machine", message)
+
     def _fill_burst(self, assignment: Assignment) -> None:
         waiting = [each for each in self._assignments.values() if each.queued]
         if waiting != [assignment] or self._lane(assignment) is not self._ordinary or self.model(assignment):
             return
-        if self.native is not None and self.native.load:
+        if self.cores_per_member or (self.native is not None and self.native.load):
             return
         most = min(
             self.workers * BURST_UNITS, self._uploads.free_bytes(assignment.record.id) // OUTPUT_BYTES_MAX
@@ -256,7 +340,7 @@ class UnitScheduler:
         return (
             unit.stream is None
             and unit.folder is None
-            and unit.inline_bytes + sum(part.size for part in blobs) <= JOIN_BYTES_MAX
+            and unit.input_bytes <= JOIN_BYTES_MAX
             and all(self._uploads.cached(part.blob) is not None for part in blobs)
         )
 
@@ -273,22 +357,36 @@ class UnitScheduler:
         self.fill()
 
     def _fill_in_turn(self) -> None:
-        while not self._closed and (self._ordinary.has_room or self._confidential.has_room or self.native):
-            ready = self._fitting([each for each in self._assignments.values() if self._is_ready(each)])
-            startable = ready if self.native is None else self._with_cores(ready, self.native)
-            assignment = min(startable, key=_turn, default=None)
-            if assignment is None:
+        cluster = self._cluster
+        while not self._closed and (
+            self._ordinary.has_room or self._confidential.has_room or self.native or cluster
+        ):
+            ready = [each for each in self._assignments.values() if self._is_ready(each)]
+            if cluster is None:
+                ready = self._fitting(ready)
+                startable = ready if self.native is None else self._with_cores(ready, self.native)
+            else:
+                startable = self._within_cluster(ready, cluster)
+            if not startable:
                 if self.native is not None:
-                    self.native.set_waiting(bool(ready))
+                    self.native.set_waiting(bool(ready) or self._is_crowded(self.native))
                 return
-            self._take_turn(assignment)
+            self._take_turn(min(startable, key=self._turns.rank))
+
+    def _is_crowded(self, host: NativeHost) -> bool:
+        """Return whether ordered work may wait in the cluster's queue for the cores of orphans."""
+        if self._cluster is None or not self._cluster.cores:
+            return False
+        is_unplaced = any(each.unplaced for each in self._assignments.values())
+        return is_unplaced or host.load + self._ordinary.in_pool > self.workers
 
     def _take_turn(self, assignment: Assignment) -> None:
-        # An idle assignment does not accumulate a claim to worker time.
-        self._virtual_seconds = max(self._virtual_seconds, assignment.spent_seconds)
-        assignment.spent_seconds = max(assignment.spent_seconds, self._virtual_seconds)
+        unit = assignment.begin()
+        self._turns.begin(unit, is_in_turn=self._cluster is None or not self._cluster.is_full(self.workers))
         self._lane(assignment).in_pool += 1
-        self._begin(assignment.begin())
+        if self._cluster is not None and assignment.keys is None:
+            self._cluster.count(unit, 1)
+        self._begin(unit)
 
     def cancel(
         self, assignment: Assignment, numbers: Iterable[int], reason: str = "cancelled", message: str = ""
@@ -299,12 +397,9 @@ class UnitScheduler:
 
     def stop(self, unit: OrderedUnit) -> None:
         """Stop a cancelled unit, even if it is running."""
-        if unit.stream is not None:
-            unit.assignment.spent_seconds += unit.spent_seconds
         if unit.future is not None:
             unit.future.stop()
         if unit.native is not None and unit.state is UnitStage.RUNNING:
-            unit.assignment.spent_seconds += unit.native.cores * unit.spent_seconds
             unit.native.stop(is_job_over=unit.assignment.closing)
 
     def _begin(self, unit: OrderedUnit) -> None:
@@ -436,7 +531,7 @@ class UnitScheduler:
 
     def _done(self, unit: OrderedUnit, future: Future[Any]) -> None:
         assignment = unit.assignment
-        self._leave_pool(unit)
+        self._leave_pool(unit, _run_seconds(unit, future))
         repeat = unit.repeat
         unit.repeat = None
         try:
@@ -463,8 +558,6 @@ class UnitScheduler:
             _log.warning("unit_failed", job=assignment.record.job, number=unit.number, reason=str(error))
             assignment.fail(unit, "machine", str(error))
         else:
-            cores = 1 if unit.native is None else unit.native.cores
-            assignment.spent_seconds += cores * finished.milliseconds / 1000 + 0.001
             self._short = assignment if finished.milliseconds <= SHORT_MILLISECONDS else None
             self._has_progress = True
             assignment.finish(unit, finished)
@@ -483,5 +576,16 @@ class UnitScheduler:
             self.fill()
 
 
-def _turn(assignment: Assignment) -> tuple[float, int]:
-    return assignment.spent_seconds, assignment.record.id
+def _needs_no_cores(assignment: Assignment) -> bool:
+    """Return whether the next unit runs in the enclave, or is a call that has started before."""
+    call = assignment.next_call
+    return assignment.keys is not None or (call is not None and call.is_known)
+
+
+def _run_seconds(unit: OrderedUnit, future: Future[FinishedUnit]) -> float:
+    """Return for how long a unit has had its cores, however it has ended."""
+    if not future.cancelled() and future.exception() is None:
+        return future.result().milliseconds / 1000 + 0.001
+    if unit.future is not None and unit.future.cancelled() and not unit.future.is_stopping:
+        return 0.0
+    return unit.spent_seconds

@@ -88,6 +88,16 @@ class OrderedUnit:
     native: NativeOrder | None = None
 
     @property
+    def cores(self) -> int:
+        """The cores that the unit needs."""
+        return 1 if self.native is None else self.native.cores
+
+    @property
+    def input_bytes(self) -> int:
+        """The length of the input, until the unit has finished."""
+        return self.inline_bytes + sum(part.size for part in self.parts if isinstance(part, BlobPart))
+
+    @property
     def fuel(self) -> int:
         """The fuel that the finished unit costs: none if another receipt has charged for its native run."""
         assert self.finished is not None

@@ -26,6 +26,7 @@ from noria.market.messages import (
     Result,
     Welcome,
 )
+from noria.market.protocol import units_ahead
 from noria.market.requester.assignment.channel import (
     APPROVAL_WAIT_MILLISECONDS,
     FINAL_REFUSALS,
@@ -49,7 +50,9 @@ from noria.work.units.receipts import Receipt
 HEARTBEAT_MILLISECONDS: Final = 1_000
 """Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""
 UNITS_MAX: Final = 64
-"""Most calls at one miner, which starts no more than that before it is paid."""
+"""Most calls at an ordinary miner, which starts no more than that before it is paid."""
+LARGE_SHARE: Final = 1.25
+"""The cores that a job orders for each worker of a large miner."""
 REPEATS_MAX: Final = 3
 """How often a miner may lose one call or its input."""
 RETRY_SECONDS: Final = 1.0
@@ -173,16 +176,26 @@ class NativeAssignment:
         """Whether files of a paid result have not arrived."""
         return any(each.missing for each in self.attempts.values())
 
+    @property
+    def _cores(self) -> int:
+        """The cores to order for. A large miner may have grown, and grows only while some calls wait."""
+        return max(self.machine.cores, math.ceil(LARGE_SHARE * self.channel.large_workers))
+
+    @property
+    def _units_max(self) -> int:
+        return max(UNITS_MAX, units_ahead(self.channel.workers, self.channel.window))
+
     def room(self) -> tuple[int, int]:
         """Return the cores and the memory that further calls may take."""
         downloads = sum(bool(each.missing) for each in self.attempts.values())
-        if not self.channel.is_ready or len(self.attempts) >= UNITS_MAX or downloads > self.machine.cores:
+        if not self.channel.is_ready or len(self.attempts) >= self._units_max or downloads > self._cores:
             return 0, 0
         calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
         # The miner does not say which results it holds, so the smallest calls count as finished.
         cores = sorted(call.cores for call in calls)[self._held :]
         memory = sorted(call.memory_bytes for call in calls)[self._held :]
-        return self.machine.cores - sum(cores), self.machine.memory_bytes - sum(memory)
+        memory_bytes = self.machine.memory_bytes * self._cores // max(1, self.machine.cores)
+        return self._cores - sum(cores), memory_bytes - sum(memory)
 
     def objection(self, unit: NativeUnit) -> str:
         """Return why the miner cannot run a unit; empty if it may."""
@@ -199,8 +212,8 @@ class NativeAssignment:
         """Return a snapshot."""
         return replace(
             self.channel.view(),
-            workers=self.channel.workers and self.machine.cores,
-            window=UNITS_MAX,
+            workers=self.channel.large_workers or (self.channel.workers and self.machine.cores),
+            window=self._units_max,
             ordered=sum(not each.is_cancelled for each in self.attempts.values()),
             running=self._running,
             queued=self._queued,
@@ -303,6 +316,10 @@ class NativeAssignment:
                 # The number stays, so that the call runs once even if the first order arrives late.
                 self._order_again(attempt, "restarts during the call" if attempt.is_accepted else "")
         self.channel.set_ready()
+        self._on_change(None)
+
+    def on_resize(self) -> None:
+        """Order for a large miner's present number of workers."""
         self._on_change(None)
 
     def on_down(self, reason: str) -> None:

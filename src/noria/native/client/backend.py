@@ -218,11 +218,18 @@ class NativeBackend:
             )
 
         if chunksize is not None or self.native.single_option:
-            return MapPlan(start, self.window)
+            return MapPlan(start, partial(self._widen, self.window))
         sizer = ChunkSizer(2 * CHUNK_NS)
-        window = CHUNKS_PER_WORKER * self.workers
-        most = max(1, len(items) // window) if items else CHUNK_MAX
-        return MapPlan(start, window, lambda: min(most, sizer.size()), partial(self._note, sizer))
+        window = partial(self._widen, CHUNKS_PER_WORKER * self.workers)
+        count = len(items or ())
+
+        def size() -> int:
+            return min(max(1, count // window()) if count else CHUNK_MAX, sizer.size())
+
+        return MapPlan(start, window, size, partial(self._note, sizer))
+
+    def _widen(self, window: int) -> int:
+        return window if isinstance(self._job, LocalJob) else self._job.map_window(window)
 
     def start_command(
         self, argv: Sequence[AnyPath], nonce: bytes | None, label: str, record: AttemptRecord | None = None

@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from noria.market.messages import UNIT_NUMBERS_MAX, Allow, Collect, Collected, Result, Welcome
+from noria.market.protocol import LARGE_WINDOW
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
@@ -119,6 +120,7 @@ class MinerChannel:
         self.is_ready = False
         self.reason = ""
         self.workers = 0
+        self.window = 0
         self.down_since: float | None = clock()
         self.answered_at = clock()
         self.receipts = ReceiptLedger(claimant, terms.domain, terms.session_key)
@@ -169,6 +171,11 @@ class MinerChannel:
 
     # ------------------------------------------------------------ the connection
 
+    @property
+    def large_workers(self) -> int:
+        """The workers of a large miner, as far as one job can use them; 0 for an ordinary miner."""
+        return min(self.workers, LARGE_WINDOW) if self.window >= LARGE_WINDOW else 0
+
     def on_welcome(self, welcome: Welcome) -> None:
         """Start a session; raise `InvalidClaim` for an impostor."""
         self.answered_at = self.clock()
@@ -177,6 +184,7 @@ class MinerChannel:
         if self.is_over:
             return
         self.workers = welcome.workers
+        self.window = welcome.window
         self.sent_total = 0
         self._assignment.on_welcome(welcome)
 

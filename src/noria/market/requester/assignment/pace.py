@@ -4,8 +4,8 @@ from collections import deque
 from math import ceil
 from typing import Final
 
-OUTSTANDING_MAX: Final = 60
-"""Maximum number of unreleased units. A miner stops starting units at a slightly higher number."""
+from noria.market.protocol import OUTSTANDING_MAX, units_ahead
+
 HORIZON_SECONDS: Final = 2.0
 """A miner gets enough work for this long at its recent speed."""
 UNITS_PER_WORKER: Final = 2
@@ -15,6 +15,8 @@ BATCHING_SECONDS: Final = 0.01
 """How long messages to a busy miner are batched."""
 BATCHING_SECONDS_PER_UNIT: Final = 0.0004
 """A long queue allows longer batching: this much per unit and worker, less than a Python unit takes."""
+BATCHING_SECONDS_PER_REPLICA: Final = 0.000025
+"""At a large miner, each message costs both sides time for every unit in flight, so they send fewer."""
 ORDER_UNITS: Final = 8
 """An order with this many units waits for no more."""
 
@@ -37,10 +39,10 @@ class Pace:
     def limit(self) -> int:
         """Return the most unreleased units that the miner should have."""
         ahead = max(UNITS_PER_WORKER * self.workers, ceil(self.rate * HORIZON_SECONDS))
-        return min(self.window, OUTSTANDING_MAX, max(2, ahead))
+        return min(self.window, units_ahead(self.workers, self.window), max(2, ahead))
 
     def batching_delay(self, units: int) -> float:
         """Return the seconds to wait before a message to the miner, which has so many units."""
         if units <= UNITS_PER_WORKER * self.workers:
-            return 0.0
+            return BATCHING_SECONDS_PER_REPLICA * units if units > OUTSTANDING_MAX else 0.0
         return max(BATCHING_SECONDS, BATCHING_SECONDS_PER_UNIT * units / max(1, self.workers))

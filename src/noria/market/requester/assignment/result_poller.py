@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
-from noria.market.messages import Collect, Collected, Result
+from noria.market.messages import Ask, Collect, Collected, Quote, Result
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
@@ -22,6 +22,8 @@ from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
 POLLS_MAX: Final = 4
 """Maximum number of polls in flight. The miner answers all but the newest immediately."""
+RESIZE_SECONDS: Final = 1.0
+"""Least time between two questions about a large miner's workers."""
 
 
 class _Assignment(Protocol):
@@ -30,6 +32,7 @@ class _Assignment(Protocol):
     channel: MinerChannel
 
     def poll_delay(self) -> float: ...
+    def on_resize(self) -> None: ...
     def next_poll(self) -> Collect: ...
     def on_collected(self, request: Collect, answer: Collected, /) -> Iterable[Result]: ...
     def on_output(self, result: Result, output: bytes, /) -> None: ...
@@ -55,6 +58,7 @@ class ResultPoller:
         self._connection = connection
         self._logs = logs
         self._woken = assignment.channel.has_news
+        self._is_resizing = False
         self._downloads = BackgroundTasks(
             "assignment", expected=(NotReachable, MinerRefused, InvalidClaim, JobError)
         )
@@ -96,6 +100,17 @@ class ResultPoller:
         await self._logs.finish(answer.results)
         for result in self._assignment.on_collected(request, answer):
             self._downloads.spawn(self._download(result))
+        if self._assignment.channel.large_workers and not self._is_resizing:
+            self._is_resizing = True
+            self._downloads.spawn(self._resize())
+
+    async def _resize(self) -> None:
+        """Ask a large miner for its workers. It ends the open poll whenever they change."""
+        await asyncio.sleep(RESIZE_SECONDS)
+        self._is_resizing = False
+        quote = await self._connection.ask(Ask(), Quote, timeout_seconds=ANSWER_SECONDS)
+        self._assignment.channel.workers = max(1, quote.workers)
+        self._assignment.on_resize()
 
     async def _download(self, result: Result) -> None:
         assignment = self._assignment

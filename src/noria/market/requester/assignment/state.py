@@ -303,6 +303,11 @@ class AssignmentState:
         self._events.assignment_back(self._replicas.uncancelled())
         self._events.fill()
 
+    def on_resize(self) -> None:
+        """Order for a large miner's present number of workers."""
+        self._pace.workers = self.channel.workers
+        self._events.fill()
+
     def _contradicts_earlier_work(self, welcome: messages.Welcome) -> bool:
         earlier = self.channel.earlier
         if earlier is None or self._has_ordered:

@@ -12,10 +12,12 @@ from noria.bindings.access import ChainAccessError
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JournalError
+from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
+from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import OrderBookError
 from noria.native.client.detached.hiring import Hiring
 from noria.native.client.detached.job import DetachedJob
@@ -83,6 +85,11 @@ class DetachedRunner:
     def row(self) -> int | None:
         """The latest job's row in the journal."""
         return None if self.job is None else self.job.lifecycle.writer.row
+
+    @property
+    def lifecycle(self) -> JobLifecycle[PrepaidAssignment] | None:
+        """The life cycle of the job, once there is one."""
+        return None if self.job is None else self.job.lifecycle
 
     @property
     def is_closed_on_chain(self) -> bool:

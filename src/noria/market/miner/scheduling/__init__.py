@@ -1,0 +1,1 @@
+"""The rules that `noria.market.miner.unit_scheduler` applies: fair turns, and the room in a cluster."""

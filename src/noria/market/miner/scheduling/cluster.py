@@ -1,0 +1,95 @@
+"""The miner's interface to its agents, how much work they get ahead, and how long work waits for them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final, Protocol
+from weakref import WeakKeyDictionary
+
+from noria.market.messages import INLINE_BYTES_MAX
+from noria.market.miner.assignment import Assignment
+from noria.market.miner.units import OrderedUnit
+from noria.work.workers import UnitPool
+
+WAITING: Final = "waiting for the cluster"
+COLD_WORKERS: Final = 32
+"""A cluster without cores gets work for this many, so that its queue shows a batch system the demand."""
+ALL_SHARE: Final = 2.0
+CALLS_SHARE: Final = 1.5
+"""Cores that all submitted work, and the native calls alone, may need for each core of the cluster."""
+INPUT_BYTES_MAX: Final = 2 << 30
+"""While the inputs of submitted work take this much memory, only units with small inputs start."""
+WAIT_SECONDS: Final = 600.0
+BATCH_WAIT_SECONDS: Final = 7 * 86_400.0
+"""How long sandbox units wait for a cluster without cores, without and with a batch system."""
+FORGET_SECONDS: Final = 60.0
+"""A job that has had no waiting unit for this long may wait again."""
+
+
+class Cluster(UnitPool, Protocol):
+    """A pool whose machines come and go. It places units and native calls, in order of arrival."""
+
+    @property
+    def workers(self) -> int:
+        """The cores of all machines at present, possibly 0."""
+
+    def watch(self, callback: Callable[[], None]) -> None:
+        """Call `callback` on the caller's event loop after each change of `workers`."""
+
+
+class ClusterLoad:
+    """The work that a cluster runs or queues. Its queue knows no turns, so it must stay short.
+
+    Attributes
+    ----------
+    cores
+        The cores that the submitted work needs.
+    """
+
+    def __init__(self, *, has_batch: bool, clock: Callable[[], float] = time.monotonic) -> None:
+        self.wait_seconds = BATCH_WAIT_SECONDS if has_batch else WAIT_SECONDS
+        self.cores = 0
+        self._clock = clock
+        self._call_cores = 0
+        self._input_bytes = 0
+        self._waits: WeakKeyDictionary[Assignment, tuple[float, float]] = WeakKeyDictionary()
+
+    def count(self, unit: OrderedUnit, sign: int) -> None:
+        """Add a unit that starts (1), or subtract one that has ended (-1)."""
+        self.cores += sign * unit.cores
+        self._input_bytes += sign * unit.input_bytes
+        if unit.native is not None:
+            self._call_cores += sign * unit.cores
+
+    def has_room(self, unit: OrderedUnit, workers: int, job_cores: int, jobs: int) -> bool:
+        """Return whether to submit a unit whose job has `job_cores` submitted, while `jobs` have work."""
+        if self._input_bytes >= INPUT_BYTES_MAX and unit.input_bytes > INLINE_BYTES_MAX:
+            return False
+        workers = workers or COLD_WORKERS
+        # Calls that wait for a rare machine can fill the queue while cores are idle.
+        if self._call_cores and job_cores < workers / jobs:
+            return True
+        if unit.native is not None and self._call_cores >= CALLS_SHARE * workers:
+            return False
+        return not self.is_full(workers)
+
+    def is_full(self, workers: int) -> bool:
+        """Return whether no further unit starts in its turn."""
+        return self.cores >= ALL_SHARE * (workers or COLD_WORKERS)
+
+    def is_overdue(self, assignment: Assignment) -> bool:
+        """Record that a job's units find no cores, and return whether they have waited too long.
+
+        Ordering the failed units again does not restart the wait.
+        """
+        now = self._clock()
+        since, latest = self._waits.get(assignment, (now, now))
+        if now - latest > FORGET_SECONDS:
+            since = now
+        self._waits[assignment] = (since, now)
+        return now - since >= self.wait_seconds
+
+    def end_waits(self) -> None:
+        """Record that the cluster has cores."""
+        self._waits.clear()
