@@ -64,7 +64,7 @@ WITHOUT_WALLET = {
     *("network forget", "network invite", "network serve", "network admit", "network expel"),
     *("network retire", "network upgrade"),
     *("chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
-    *("config show", "evm statetest", "child list", "child add"),
+    *("config show", "service print", "evm statetest", "child list", "child add"),
     *("oracle list", "oracle request", "oracle verify", "oracle explain", "oracle new", "oracle try"),
 }
 """They sign nothing, or with the key of a miner or a node."""

@@ -10,9 +10,11 @@ from ipaddress import ip_address
 import uvloop
 
 from noria.node.config import NodeConfig
+from noria.node.errors import KeyInUse
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging
 from noria.node.view import NodeView
+from noria.operate.miner.folder import MustStayStopped
 from noria.operate.miner.settings import SIMULATED_NETWORK
 from noria.operate.reports import Report
 from noria.operate.servers.gateway import serving_gateway
@@ -34,7 +36,10 @@ def serve(config: NodeConfig, report: Report) -> None:
             allowed_hosts=config.allowed_hosts,
             shares_own=config.rpc_own,
         )
-    uvloop.run(_serve(config, server, report))
+    try:
+        uvloop.run(_serve(config, server, report))
+    except KeyInUse as error:
+        raise MustStayStopped(str(error)) from None
 
 
 async def _serve(config: NodeConfig, server_config: RpcConfig, report: Report) -> None:

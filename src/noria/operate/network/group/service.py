@@ -3,29 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import re
 import subprocess
-import sys
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
 from platformdirs import user_config_path
 
-from noria.operate.miner.folder import MustStayStopped, write_private
+from noria.operate.miner.folder import write_private
+from noria.operate.systemd import NORIA, unit_text
 from noria.primitives.errors import OperationError
 
 COMMAND_SECONDS: Final = 40.0
-NORIA: Final = (sys.executable, "-P", "-m", "noria.cli.main")
-_FOLDERS: Final = re.compile(
-    r"NORIA_(CACHE|MODELS)|XDG_(CACHE|DATA|STATE)_HOME|(SQLITE_)?TMPDIR|SSL_CERT_FILE"
-)
-_SETTINGS: Final = re.compile(
-    r"NORIA_(DEBUG|ORACLE_\w+)|(PYTHON|LD_LIBRARY_)?PATH|SSL_CERT_DIR|PIP_\w+|(?i:(https?|all|no)_proxy)"
-)
-"""The variables that a node or its helper programs read. A user unit inherits none from the shell."""
 
 
 class Autostart(Enum):
@@ -55,7 +46,7 @@ def register(folder: Path, name: str) -> Autostart:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         # A proxy's address can contain a password.
-        write_private(path, os.fsencode(_unit(folder, name)))
+        write_private(path, os.fsencode(unit_text(f"Noria node of the group {name}", node_command(folder))))
     except (OSError, OperationError):
         return Autostart.NEVER
     if not _systemctl("enable", path.name):
@@ -87,39 +78,6 @@ def remove(folder: Path) -> None:
     if path.exists():
         _systemctl("disable", "--now", path.name)
         path.unlink()
-
-
-def _unit(folder: Path, name: str) -> str:
-    lines = [
-        "[Unit]",
-        f"Description=Noria node of the group {name}",
-        # Machines that share a home folder also share its units, but must not share a key.
-        f"ConditionHost={os.uname().nodename}",
-        "[Service]",
-        "Type=exec",
-        "ExecStart=" + " ".join(_quoted(word).replace("$", "$$") for word in node_command(folder)),
-        *(f"Environment={_quoted(f'{key}={value}')}" for key, value in _environment().items()),
-        "Restart=on-failure",
-        "RestartSec=15",
-        f"RestartPreventExitStatus={MustStayStopped.exit_code}",
-        "KillMode=mixed",
-        "OOMPolicy=continue",
-        "TimeoutStopSec=30",
-        "[Install]",
-        "WantedBy=default.target",
-    ]
-    return "\n".join(lines) + "\n"
-
-
-def _environment() -> dict[str, str]:
-    """Return the unit's variables. Its working directory differs, so paths become absolute."""
-    found = {key: value for key, value in sorted(os.environ.items()) if _SETTINGS.fullmatch(key)}
-    paths = {key: value for key, value in sorted(os.environ.items()) if value and _FOLDERS.fullmatch(key)}
-    return found | {key: str(Path(value).expanduser().absolute()) for key, value in paths.items()}
-
-
-def _quoted(word: str) -> str:
-    return json.dumps(word, ensure_ascii=False).replace("%", "%%")
 
 
 def _systemctl(*arguments: str) -> bool:
