@@ -342,11 +342,11 @@ class NativeAssignment:
         """Return the oldest attempt that has not been sent, if the cap covers it and all older ones."""
         if self._clock() < self._retry_at:
             return None
-        total = self.budget.received
+        fuel = 0
         for attempt in self.pending:
-            total += attempt.unit.work.fuel_limit * self.budget.price
+            fuel += attempt.unit.work.fuel_limit
             if not attempt.is_sent:
-                return attempt if total <= self.budget.cap else None
+                return attempt if self.budget.received + fuel * self.budget.price <= self.budget.cap else None
         return None
 
     def begin_order(self, attempt: Attempt) -> Allow | None:
@@ -383,7 +383,7 @@ class NativeAssignment:
         """Return a voucher for a held result, but none that a cancelled call could use."""
         if self.is_cancelling or self.channel.is_over:
             return None
-        if self._needed <= self._payable():
+        if self.budget.allowed < self._needed <= self._payable():
             self.budget.allow(self._needed)
         return self.channel.next_voucher()
 

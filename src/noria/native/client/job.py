@@ -35,7 +35,7 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain, rough_duration
 from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.calls import split_input
-from noria.native.client.assignment import NativeAssignment
+from noria.native.client.assignment import UNITS_MAX, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
 from noria.native.client.search import no_machine
@@ -44,6 +44,8 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
 
+FILL_SECONDS_PER_CALL: Final = 0.00005
+"""Placing looks at every call in flight, so a job with many of them places new ones less often."""
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
 REPEATED_BYTES_MAX: Final = 1 << 20
@@ -278,6 +280,8 @@ class NativeJob:
             self._changed.clear()
             self._fill()
             await self._changed.wait()
+            if (calls := max((len(each.attempts) for each in self._assignments), default=0)) > UNITS_MAX:
+                await asyncio.sleep(FILL_SECONDS_PER_CALL * calls)
 
     def _fill(self) -> None:
         if not self._assignments:
@@ -354,8 +358,11 @@ class NativeJob:
 
     def _by_preference(self, unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:
         """Return the miners with room: first those that are idle and need no higher cap, and the emptiest."""
+        roomy = [each for each in miners if each.has_room(unit.call)]
+        if len(roomy) < 2:
+            return roomy
         return sorted(
-            (each for each in miners if each.has_room(unit.call)),
+            roomy,
             key=lambda each: (
                 each.is_busy,
                 each.slack < unit.work.fuel_limit * each.budget.price,
