@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from noria.network.names import ADDRESSES_MAX
 from noria.node.errors import InvalidConfiguration
-from noria.node.resolving import ADDRESSES_MAX, resolved
+from noria.node.resolving import resolved
 
 PLAIN = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooW"
 

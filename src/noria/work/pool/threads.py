@@ -96,6 +96,16 @@ class PoolStats:
     reused_tokens: int = 0
 
 
+def check_unit(unit: UnitFuture[Any]) -> None:
+    """Raise `InvalidFuelLimit` or `InputTooLarge` if no worker could take a unit."""
+    if not 0 <= unit.fuel_limit <= UINT64_MAX:
+        raise InvalidFuelLimit(f"fuel limit {unit.fuel_limit} does not fit in 64 bits")
+    if len(unit.input) > PART_BYTES_MAX:
+        raise InputTooLarge(
+            f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
+        )
+
+
 class PoolState:
     """A pool's threads and their shared queue. It stays alive until the last unit has finished."""
 
@@ -129,12 +139,7 @@ class PoolState:
 
     def add(self, unit: UnitFuture[Any], priority: int, wait_seconds: float | None, is_bounded: bool) -> None:
         """Queue a unit, waiting for space if necessary."""
-        if not 0 <= unit.fuel_limit <= UINT64_MAX:
-            raise InvalidFuelLimit(f"fuel limit {unit.fuel_limit} does not fit in 64 bits")
-        if len(unit.input) > PART_BYTES_MAX:
-            raise InputTooLarge(
-                f"an input of {len(unit.input)} bytes; at most {PART_BYTES_MAX} are possible: split the work"
-            )
+        check_unit(unit)
         self.check_owner()
         deadline = None if wait_seconds is None else time.monotonic() + wait_seconds
         size = len(unit.input)

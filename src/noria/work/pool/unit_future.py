@@ -86,6 +86,10 @@ class UnitFuture(Future[T], Generic[T]):
     ----------
     record
         The unit's metadata, or None unless the unit has finished running.
+    account
+        Its requester, for a pool that limits each account.
+    ticket
+        The ticket of the agent that ran it, or None. It is set before `conclude` runs.
     """
 
     def __init__(
@@ -117,6 +121,8 @@ class UnitFuture(Future[T], Generic[T]):
         self.on_log = on_log
         self.reuse = reuse
         self.streamed_bytes = 0
+        self.account = b""
+        self.ticket: str | None = None
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
         # The pool's lock guards the following fields.

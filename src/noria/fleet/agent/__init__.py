@@ -1,0 +1,1 @@
+"""The agent, which lends its machine to a miner."""

@@ -1,0 +1,200 @@
+"""Runs work until one attempt succeeds, and drops the agents that are lost or faulty."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from itertools import count
+from typing import Final, TypeVar
+
+import structlog
+
+from noria._core import MachineFailure
+from noria.fleet.messages import BODY_BYTES_MAX, CORES_MAX, LEASE_SECONDS, BadReport, Order
+from noria.fleet.miner.placement import Placement
+from noria.fleet.miner.places import Clock, Lease, Place
+from noria.fleet.miner.snapshot import Dropped, Snapshot
+from noria.fleet.miner.spool import Spool
+from noria.fleet.miner.work import AttemptFailed, Work
+from noria.primitives.text import mask_unprintable
+
+ATTEMPTS_MAX: Final = 10
+LOSSES_MAX: Final = 3
+FAILURES_MAX: Final = 3
+STRIKES_MAX: Final = 5
+STOP_SECONDS: Final = 120.0
+"""How long an agent may take to stop some work."""
+SUSPECT_SECONDS: Final = 900.0
+"""How long an account attracts no agents after its work has lost `LOSSES_MAX` of them."""
+DROPPED_KEPT: Final = 20
+
+T = TypeVar("T")
+
+_log = structlog.get_logger(__name__)
+
+
+class _Returned(Exception):
+    """The attempt ended for a reason that has nothing to do with the work."""
+
+
+class _Lost(Exception):
+    """The agent vanished while it held the work."""
+
+
+class Attempts:
+    """The rules for failures. Use it from one event loop; any thread may call `snapshot`.
+
+    Attributes
+    ----------
+    refusals
+        Why each of the latest faulty peers may not return.
+    """
+
+    def __init__(self, spool: Spool, clock: Clock, on_change: Callable[[], None]) -> None:
+        self.spool = spool
+        self.clock = clock
+        self.placement = Placement(clock)
+        self.refusals: dict[str, str] = {}
+        self._on_change = on_change
+        self._numbers = count()
+        self._dropped: deque[Dropped] = deque(maxlen=DROPPED_KEPT)
+        self._suspects: dict[bytes, float] = {}
+
+    @property
+    def agents(self) -> list[Place]:
+        """All places but the miner's own."""
+        return [place for place in list(self.placement.places.values()) if place.ticket is not None]
+
+    def snapshot(self) -> Snapshot:
+        """Describe the fleet."""
+        own = self.placement.places.get("")
+        return Snapshot(
+            agents=tuple(place.state() for place in self.agents),
+            own=None if own is None else own.state(),
+            waiting=self.placement.waiting(self._suspects),
+            dropped=tuple(self._dropped),
+        )
+
+    # ------------------------------------------------------------ work
+
+    async def run(self, work: Work[T]) -> T:
+        """Return the result of the first attempt that succeeds, or raise `MachineFailure`."""
+        number = next(self._numbers)
+        failures: dict[Place, str] = {}
+        losses = 0
+        earlier = None
+        for _ in range(ATTEMPTS_MAX):
+            lease = await self.placement.reserve(work, number, failures)
+            try:
+                if earlier is not None:
+                    lease.follow(earlier)
+                earlier = lease
+                result = await self._attempt(work, lease)
+            except _Returned:
+                pass
+            except _Lost:
+                losses += 1
+                if losses == LOSSES_MAX:
+                    self._suspects[work.account] = self.clock() + SUSPECT_SECONDS
+                    raise MachineFailure(
+                        f"{losses} machines vanished while they ran the unit; it may use too much memory"
+                    ) from None
+            except BadReport as error:
+                self.refuse(lease.place, str(error))
+            except AttemptFailed as error:
+                failures[lease.place] = str(error)
+                if len(failures) == FAILURES_MAX:
+                    raise MachineFailure(str(error)) from None
+            except OSError as error:
+                # The error names a path on this machine, which is not for the requester.
+                _log.warning("fleet_storage_failed", reason=str(error))
+                raise MachineFailure(f"this miner's disk has failed: {type(error).__name__}") from None
+            else:
+                self._count_success(lease.place, failures)
+                return result
+            finally:
+                self._close(lease)
+        raise MachineFailure(f"the unit lost its machine {ATTEMPTS_MAX} times; split it, or run it later")
+
+    async def _attempt(self, work: Work[T], lease: Lease) -> T:
+        if lease.ticket is None:
+            return await work.run_here(lease)
+        body = await work.order(lease)
+        if len(body) > BODY_BYTES_MAX:
+            raise MachineFailure(f"the order has {len(body):,} bytes; an agent takes {BODY_BYTES_MAX:,}")
+        lease.order = Order(lease.id, lease.need.kind, lease.gpus, body)
+        lease.place.news.set()
+        reported = await lease.result
+        if isinstance(reported, Exception):
+            raise reported
+        result = await work.accept(lease, reported)
+        if lease.place.refusal:
+            raise _Returned
+        return result
+
+    def _close(self, lease: Lease) -> None:
+        if lease.order is None:
+            self.placement.release(lease)
+        elif lease.id in lease.place.leases:
+            lease.stopped_at = self.clock()
+            lease.place.news.set()
+        lease.close()
+        self.spool.discard(lease)
+
+    def _count_success(self, place: Place, failures: dict[Place, str]) -> None:
+        """Blame the places that failed. Only now is it clear that the work was not at fault."""
+        place.units += 1
+        place.strikes = 0
+        for other, reason in failures.items():
+            other.strikes += 1
+            if other.strikes >= STRIKES_MAX and other.ticket is not None:
+                self.refuse(other, f"it failed {STRIKES_MAX} units in a row that ran elsewhere: {reason}")
+
+    # ------------------------------------------------------------ agents
+
+    def add(self, place: Place) -> None:
+        """Start using an agent."""
+        _log.info("agent_joined", agent=place.offer.name, ticket=place.ticket, cores=place.offer.cores)
+        self.placement.add(place)
+        self._on_change()
+
+    def remove(self, place: Place, problem: str = "") -> None:
+        """End a session, and queue its work again. Without a problem, the agent has left."""
+        if place not in self.placement:
+            return
+        self.placement.remove(place)
+        for lease in list(place.leases.values()):
+            is_lost = problem and lease.is_held and not place.refusal
+            lease.end(_Lost() if is_lost else _Returned())
+            self.placement.release(lease)
+        place.news.set()
+        if problem:
+            self._dropped.append(Dropped(place.offer.name, place.ticket or "", problem))
+            _log.warning("agent_dropped", agent=place.offer.name, ticket=place.ticket, reason=problem)
+        else:
+            _log.info("agent_left", agent=place.offer.name, units=place.units)
+        self._on_change()
+
+    def refuse(self, place: Place, reason: str) -> None:
+        """Drop an agent for good, with the results that are still being checked."""
+        place.refusal = place.refusal or mask_unprintable(reason[:500])
+        self.refusals[place.peer] = place.refusal
+        if len(self.refusals) > CORES_MAX:
+            del self.refusals[next(iter(self.refusals))]
+        self.remove(place, place.refusal)
+
+    def sweep(self) -> None:
+        """Enforce all time limits."""
+        now = self.clock()
+        self._suspects = {account: end for account, end in self._suspects.items() if end > now}
+        for place in self.agents:
+            if now - place.renewed_at > LEASE_SECONDS:
+                self.remove(place, f"it was silent for {LEASE_SECONDS:g} seconds")
+            for lease in list(place.leases.values()):
+                if lease.stopped_at is not None and now - lease.stopped_at > STOP_SECONDS:
+                    self.refuse(place, f"it did not stop a unit within {STOP_SECONDS:g} seconds")
+                elif lease.work is not None and lease.seconds > (limit := lease.work.seconds_max):
+                    lease.end(AttemptFailed(f"an agent gave no result within {limit:g} seconds"))
+        # An agent's remaining lifetime may have become too short for the work that waits for it.
+        self.placement.refuse_unfit()
+        self.placement.fill_soon()

@@ -1,0 +1,53 @@
+"""The state of a fleet at one moment, for its operator and for scaling."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from noria.fleet.messages import Offer
+from noria.fleet.miner.work import Need
+
+
+@dataclass(frozen=True, slots=True)
+class AgentState:
+    """One machine. `busy` counts its reserved cores, and `units` the units and calls that it has finished."""
+
+    name: str
+    peer: str
+    ticket: str
+    cores: int
+    busy: int
+    memory_bytes: int
+    gpus: int
+    gpus_busy: int
+    units: int
+    seconds_left: float | None
+    offer: Offer
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """Work without a place, and how long the first of it has waited."""
+
+    need: Need
+    count: int
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class Dropped:
+    """An agent that did not leave of its own accord."""
+
+    name: str
+    ticket: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A fleet. `waiting` omits accounts whose work has lately killed agents, so that they attract no more."""
+
+    agents: tuple[AgentState, ...]
+    own: AgentState | None
+    waiting: tuple[Waiting, ...]
+    dropped: tuple[Dropped, ...]

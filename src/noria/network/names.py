@@ -1,0 +1,34 @@
+"""Resolves the host name in a multiaddress, because the transport dials only IP addresses."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from typing import Final
+
+from noria.network.errors import DialFailed
+
+SECONDS: Final = 10.0
+"""Time limit for resolving one name."""
+ADDRESSES_MAX: Final = 4
+"""Maximum number of IP addresses used per name."""
+_FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
+
+
+async def resolve(address: str) -> list[str]:
+    """Resolve an address such as ``/dns4/example.org/tcp/30400``, or raise `DialFailed`."""
+    _, kind, host, rest = address.split("/", 3)
+    if kind not in _FAMILIES:
+        return [address]
+    try:
+        async with asyncio.timeout(SECONDS):
+            answers = await asyncio.get_running_loop().getaddrinfo(
+                host, None, family=_FAMILIES[kind], type=socket.SOCK_STREAM
+            )
+    except (OSError, UnicodeError, TimeoutError) as error:
+        raise DialFailed(str(error) or f"no answer within {SECONDS:g} s") from None
+    ips = dict.fromkeys((family, str(where[0])) for family, _, _, _, where in answers)
+    return [
+        f"/{'ip4' if family == socket.AF_INET else 'ip6'}/{ip.partition('%')[0]}/{rest}"
+        for family, ip in list(ips)[:ADDRESSES_MAX]
+    ]
