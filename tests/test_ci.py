@@ -40,7 +40,7 @@ class Project:
         write(self.clone / ".gitignore", "/build/")
         write(self.clone / "src/source", "right")
         subprocess.run(["git", "init", "--quiet"], cwd=self.clone, check=True)
-        for name in ("chromium", "bwrap", "rustc", "cc", "node"):
+        for name in ("chromium", "bwrap", "sbatch", "slurmctld", "slurmd", "munged", "rustc", "cc", "node"):
             self.add_program(name, "echo 1")
 
     def add_program(self, name, script):
