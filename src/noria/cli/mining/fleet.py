@@ -51,6 +51,10 @@ class FleetOptions:
                 raise BadArgument("--no-agents contradicts the other options for agents: remove it or them")
             return {}
         if self.batch is not None:
+            from noria.fleet.batch.profiles import read_profiles, require_parsl
+
+            require_parsl()
+            read_profiles(self.batch.expanduser())
             given["batch"] = str(self.batch.expanduser().absolute())
         settings = {**(saved or {}), **given}
         try:

@@ -9,6 +9,7 @@ from fractions import Fraction
 from typing import Final
 
 from noria.primitives.errors import BadArgument
+from noria.primitives.sizes import BYTE_UNITS, quantity
 from noria.primitives.types import FUEL_MAX
 
 _DECIMAL: Final = r"[0-9]{1,80}(?:\.[0-9]{1,80})?|\.[0-9]{1,80}"
@@ -49,8 +50,6 @@ def parse_seconds(text: str, option: str) -> int:
 
 def parse_memory(text: str) -> int:
     """Return the value of ``--memory``, such as ``64 GiB``, in bytes."""
-    from noria.native.client.limits import BYTE_UNITS, quantity
-
     size = quantity(text, BYTE_UNITS)
     if not 256 << 20 <= size <= 2**50:
         raise BadArgument(f"--memory: {text[:40]!r} is not a size of at least 256 MiB, like 64GiB")

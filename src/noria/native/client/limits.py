@@ -13,14 +13,11 @@ import msgspec
 
 from noria.native.calls import CHECKPOINT_NAME, CORES_MAX, MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import InvalidOption
+from noria.primitives.sizes import BYTE_UNITS, quantity
 from noria.primitives.times import duration_seconds
 
 MEMORY_BYTES_PER_CORE: Final = 2 << 30
 SECONDS: Final = 3600
-BYTE_UNITS: Final = {
-    **{f"{prefix}b": 1000**power for power, prefix in enumerate("mgt", 2)},
-    **{f"{prefix}{end}": 1024**power for power, prefix in enumerate("mgt", 2) for end in ("", "ib")},
-}
 UNVERIFIED: Final = "needs the sandbox, because nobody can check a native call: use replicas=2, or Executor"
 REFUSED: Final = {
     **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
@@ -97,9 +94,3 @@ def limits_of(cores: int | None, memory: str | int | None, time_limit: str | flo
         )
     pack_header(Call(cores, int(size), math.ceil(seconds), b"", ("true",)))
     return Call(cores, int(size), math.ceil(seconds), b"")
-
-
-def quantity(value: object, units: Mapping[str, int]) -> float:
-    """Return a number with its unit applied; 0 if it is malformed."""
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) *([a-z]*)", str(value).strip().lower())
-    return float(found[1]) * units.get(found[2], 0) if found else 0

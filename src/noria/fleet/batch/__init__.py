@@ -1,0 +1,1 @@
+"""Submits agents to batch systems such as Slurm, while work waits."""
