@@ -37,6 +37,7 @@ from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
+from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
@@ -200,12 +201,14 @@ class Executor(futures.Executor):
         **refused: Never,
     ) -> None:
         # Only a process that creates an executor loads the code of jobs.
-        from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
-        from noria.client.dispatch.network_backend import NetworkBackend
-        from noria.client.dispatch.views import refuse_unknown
-        from noria.client.job.settings import JobOptions, settings_of
-        from noria.client.job.verified import VerifiedJob
-        from noria.client.linger.option import linger_of
+        with collector_paused():
+            import noria.client.job.thread  # noqa: F401
+            from noria.client.dispatch.dispatcher import Dispatcher, dispatcher_for
+            from noria.client.dispatch.network_backend import NetworkBackend
+            from noria.client.dispatch.views import refuse_unknown
+            from noria.client.job.settings import JobOptions, settings_of
+            from noria.client.job.verified import VerifiedJob
+            from noria.client.linger.option import linger_of
 
         refuse_unknown("Executor", refused)
         if resume is not None and confidential is not None:

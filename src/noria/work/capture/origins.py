@@ -394,7 +394,11 @@ def _file_of(module: ModuleType | None) -> str | None:
 
 @lru_cache(maxsize=4096)
 def _resolved(file: str) -> str:
-    return str(Path(file).resolve())
+    # The first call looks at hundreds of modules in a few folders, for which `pathlib` is too slow.
+    folder, name = os.path.split(file)
+    if not file.startswith(os.sep) or name in ("", ".", "..") or os.path.islink(file):  # noqa: PTH114
+        return os.path.realpath(file)
+    return os.path.join(_resolved(folder), name)  # noqa: PTH118
 
 
 @lru_cache(maxsize=1)
