@@ -3,6 +3,8 @@
 import json
 import os
 import subprocess
+from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
@@ -76,16 +78,23 @@ SYSTEMS = {
 }
 
 
-@pytest.fixture
-def stand_in(tmp_path, monkeypatch):
+@pytest.fixture(scope="module")
+def stand_in(tmp_path_factory):
     def add(name, body):
-        path = tmp_path / name
-        path.write_text(f'#!/bin/sh\necho "$@" >>{path}.calls\n{body}\n')
+        path = folder / name
+        path.write_text(f'#!/bin/sh\necho "$@" >{path}.words\n{body}\n')
         path.chmod(0o755)
-        return path.with_suffix(".calls")
+        return path.with_suffix(".words")
 
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    return add
+    folder = tmp_path_factory.mktemp("bin")
+    with patch.dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}", NORIA_PASSWORD="secret"):
+        yield add
+
+
+@pytest.fixture(scope="module")
+def queue(stand_in):
+    with closing(Queue()) as queue:
+        yield queue
 
 
 def run_job(folder, keys=(), **changes):
@@ -93,45 +102,46 @@ def run_job(folder, keys=(), **changes):
     return subprocess.run(["bash", "-c", commands], stdin=subprocess.DEVNULL).returncode
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_a_job_is_submitted_polled_and_cancelled(system, stand_in, tmp_path):
+def test_a_job_is_submitted_polled_and_cancelled(system, stand_in, queue, tmp_path):
     commands, jobs, lines = SYSTEMS[system]
     *_, cancelled = [stand_in(name, body) for name, body in commands.items()]
     settings = profile(
         system=system, options=["rank = 1" if system == "condor" else "-q a"], command=ECHO, **GPUS
     )
-    queue = Queue(system)
     assert queue.submit(settings, tmp_path, script.commands(settings, tmp_path, ())) == jobs[0]
     files = sorted(tmp_path.glob("*noria.*"))
     head = files[-1].read_text().partition("export JOBNAME")[0]
     assert set(lines) <= set(head.splitlines())
     subprocess.run(["bash", files[0]], check=True)
     assert (tmp_path / "log").read_text().startswith(f"agent\n--ticket\n{tmp_path}/ticket\n--cores\n4\n")
-    assert queue.states(jobs) == ["running", "ended"]
-    queue.cancel(jobs[:1])
-    assert cancelled.read_text().splitlines()[0] == jobs[0]
+    assert queue.states(system, jobs) == ["running", "ended"]
+    queue.cancel(system, jobs[:1])
+    assert cancelled.read_text().split()[-1] == jobs[0]
 
 
 @pytest.mark.slow
-def test_a_failing_poll_does_not_end_the_jobs(stand_in):
+def test_a_failing_poll_does_not_end_the_jobs(stand_in, queue):
     stand_in("qstat", "echo cannot connect >&2; exit 1")
     with pytest.raises(BatchFailure, match="qstat ended with status 1: cannot connect"):
-        Queue("torque").states(["7.pbs"])
+        queue.states("torque", ["7.pbs"])
 
 
 @pytest.mark.slow
-def test_commands_get_no_secrets_and_a_strange_answer_is_no_id(stand_in, tmp_path, monkeypatch):
-    monkeypatch.setenv("NORIA_PASSWORD", "secret")
+def test_commands_get_no_secrets_and_a_strange_answer_is_no_id(stand_in, queue, tmp_path):
     stand_in("qsub", 'echo "7 [$NORIA_PASSWORD]"')
     with pytest.raises(NoAnswer, match=r"answered '7 \[\]'"):
-        Queue("torque").submit(profile(system="torque"), tmp_path, "true")
+        queue.submit(profile(system="torque"), tmp_path, "true")
 
 
-def test_a_silent_batch_system_is_given_up(stand_in):
+@pytest.mark.slow
+def test_a_silent_command_is_given_up_and_the_next_one_works(stand_in, queue):
     stand_in("qstat", "sleep 1000")
-    with pytest.raises(NoAnswer, match="has not answered"):
-        Queue("torque", 0.1).states(["7.pbs"])
+    with pytest.raises(NoAnswer, match="has not answered"), patch.object(queue, "limit_seconds", 0.1):
+        queue.states("torque", ["7.pbs"])
+    stand_in("qstat", "echo 7.pbs noria me 0 Q a")
+    assert queue.states("torque", ["7.pbs"]) == ["waiting"]
 
 
 @pytest.mark.parametrize("setup", ["false\ntrue", "false && true", "echo 'open", "exit 3"])

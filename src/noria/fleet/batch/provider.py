@@ -1,7 +1,7 @@
 """The child process that lets one of Parsl's providers submit, poll or cancel.
 
-It reads one JSON request from `noria.fleet.batch.queue`, prints one answer, and exits. So Parsl and its
-dependencies never enter the process that holds the keys.
+It answers each line of JSON from `noria.fleet.batch.queue` with one line, and remembers no job. So Parsl and
+its dependencies never enter the process that holds the keys.
 """
 
 from __future__ import annotations
@@ -20,10 +20,18 @@ def answer(request: dict[str, Any]) -> Any:
     """Return a new job's id, or the names of the jobs' states. Cancelling returns nothing."""
     launcher = import_module("parsl.launchers").SimpleLauncher()
     kind = getattr(import_module("parsl.providers"), request["provider"])
-    provider = kind(launcher=launcher, **request["arguments"])
+    provider = kind(launcher=launcher, **request.get("arguments", {}))
     # The provider of LSF calls its base class directly.
     base = import_module("parsl.providers.cluster_provider").ClusterProvider
-    base.execute_wait = staticmethod(partial(_execute, request["forgotten"]))
+    original = base.execute_wait
+    base.execute_wait = staticmethod(partial(_execute, request.get("folder", "/"), request["forgotten"]))
+    try:
+        return _act(provider, request)
+    finally:
+        base.execute_wait = original
+
+
+def _act(provider: Any, request: dict[str, Any]) -> Any:
     if request["action"] == "submit":
         provider.script_dir = request["folder"]
         return provider.submit(request["commands"], request["tasks"], "noria")
@@ -38,12 +46,14 @@ def answer(request: dict[str, Any]) -> Any:
     return ["COMPLETED" if each is unlisted else each.state.name for each in provider.status(request["jobs"])]
 
 
-def _execute(forgotten: str | None, command: str) -> tuple[int, str, str]:
+def _execute(folder: str, forgotten: str | None, command: str) -> tuple[int, str, str]:
     """Run a provider's command, and raise if it fails.
 
     Otherwise some providers would report all jobs as ended, and others would keep a forgotten job for ever.
     """
-    done = subprocess.run(command, shell=True, capture_output=True, text=True, errors="replace")
+    done = subprocess.run(
+        command, shell=True, cwd=folder, input="", capture_output=True, text=True, errors="replace"
+    )
     complaints = done.stderr.strip().splitlines()
     is_harmless = forgotten and complaints and all(re.search(forgotten, line) for line in complaints)
     if done.returncode and not is_harmless:
@@ -53,13 +63,14 @@ def _execute(forgotten: str | None, command: str) -> tuple[int, str, str]:
 
 
 def main() -> None:
-    """Answer the request on standard input."""
-    try:
-        with redirect_stdout(sys.stderr):
-            reply = {"value": answer(json.load(sys.stdin))}
-    except Exception as error:
-        reply = {"error": str(error) or repr(error)}
-    print(json.dumps(reply))
+    """Answer requests until standard input ends."""
+    for line in sys.stdin:
+        try:
+            with redirect_stdout(sys.stderr):
+                reply = {"value": answer(json.loads(line))}
+        except Exception as error:
+            reply = {"error": str(error) or repr(error)}
+        print(json.dumps(reply), flush=True)
 
 
 if __name__ == "__main__":

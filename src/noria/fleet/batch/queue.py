@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import os
 import re
+import select
 import signal
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias
 
@@ -47,56 +49,90 @@ class NoAnswer(BatchFailure):
 
 
 class Queue:
-    """One batch system. Each method blocks for at most `limit_seconds`, and may raise `BatchFailure`."""
+    """The batch systems of this machine, for one thread. The child process starts with the first request.
 
-    def __init__(self, system: str, limit_seconds: float = COMMAND_SECONDS) -> None:
-        self._name = system
-        self._limit_seconds = limit_seconds
+    Each method blocks for at most `limit_seconds`, and may raise `BatchFailure`.
+    """
+
+    def __init__(self, limit_seconds: float = COMMAND_SECONDS) -> None:
+        self.limit_seconds = limit_seconds
+        self._child: subprocess.Popen[bytes] | None = None
 
     def submit(self, profile: Profile, folder: Path, commands: str) -> str:
         """Write a script into `folder`, submit it, and return the job's id."""
+        system = profile.system
         gpus = f":gpus={profile.gpus}" if profile.gpus else ""
         # Torque's provider writes the tasks after "nodes=1:ppn=", which is also where GPUs go.
-        tasks = f"{profile.cores}{gpus}" if self._name == "torque" else 1
-        job = self._ask("submit", _arguments(profile), folder=str(folder), commands=commands, tasks=tasks)
+        tasks = f"{profile.cores}{gpus}" if system == "torque" else 1
+        job = self._ask(
+            system,
+            action="submit",
+            arguments=_arguments(profile),
+            folder=str(folder),
+            commands=commands,
+            tasks=tasks,
+        )
         if not isinstance(job, str) or not re.match(JOB_ID, job):
-            raise NoAnswer(f"{self._name} answered {job!r:.80} instead of a job's id: look at its queue")
+            raise NoAnswer(f"{system} answered {job!r:.80} instead of a job's id: look at its queue")
         return job
 
-    def states(self, jobs: Sequence[str]) -> list[State]:
+    def states(self, system: str, jobs: Sequence[str]) -> list[State]:
         """Return the state of each job. One that the batch system has forgotten has ended."""
-        return [_STATES.get(name, "waiting") for name in self._ask("status", {}, jobs=jobs)]
+        return [_STATES.get(name, "waiting") for name in self._ask(system, action="status", jobs=jobs)]
 
-    def cancel(self, jobs: Sequence[str]) -> None:
+    def cancel(self, system: str, jobs: Sequence[str]) -> None:
         """Cancel jobs."""
-        self._ask("cancel", {}, jobs=jobs)
+        self._ask(system, action="cancel", jobs=jobs)
 
-    def _ask(self, action: str, arguments: dict[str, Any], **request: Any) -> Any:
-        system = SYSTEMS[self._name]
-        request.update(
-            action=action, arguments=arguments, provider=system.provider, forgotten=system.forgotten
-        )
-        with subprocess.Popen(
-            [sys.executable, "-P", Path(__file__).with_name("provider.py")],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            cwd=request.get("folder", "/"),
-            env={name: value for name, value in os.environ.items() if _VARIABLES.fullmatch(name)},
-            start_new_session=True,
-        ) as child:
-            try:
-                output = child.communicate(json.dumps(request).encode(), self._limit_seconds)[0]
-            except subprocess.TimeoutExpired:
-                os.killpg(child.pid, signal.SIGKILL)
-                raise NoAnswer(f"{self._name} has not answered in {self._limit_seconds:g} s") from None
+    def close(self) -> None:
+        """End the child process and its commands. A later request starts another."""
+        if self._child is not None:
+            with suppress(OSError), self._child:
+                if self._child.returncode is None:
+                    os.killpg(self._child.pid, signal.SIGKILL)
+            self._child = None
+
+    def _ask(self, system: str, **request: Any) -> Any:
+        request.update(provider=SYSTEMS[system].provider, forgotten=SYSTEMS[system].forgotten)
         try:
-            reply = json.loads(output)
-        except ValueError:
-            raise NoAnswer(f"Parsl's process ended with status {child.returncode}") from None
+            reply = json.loads(self._exchange(json.dumps(request).encode()))
+        except TimeoutError:
+            raise NoAnswer(f"{system} has not answered in {self.limit_seconds:g} s") from None
+        except (OSError, ValueError):
+            raise NoAnswer("Parsl's process has died: check this machine's limits") from None
         if "error" in reply:
             raise BatchFailure(one_line(reply["error"])[:1_000])
         return reply["value"]
+
+    def _exchange(self, line: bytes) -> bytes:
+        if self._child is None or self._child.poll() is not None:
+            self.close()
+            self._child = _start_child()
+        assert self._child.stdin is not None
+        assert self._child.stdout is not None
+        try:
+            self._child.stdin.write(line + b"\n")
+            self._child.stdin.flush()
+            answers = select.poll()
+            answers.register(self._child.stdout, select.POLLIN)
+            if not answers.poll(self.limit_seconds * 1000):
+                raise TimeoutError
+            return self._child.stdout.readline()
+        except BaseException:
+            # A late answer would pass for that of the next request.
+            self.close()
+            raise
+
+
+def _start_child() -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-P", Path(__file__).with_name("provider.py")],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        env={name: value for name, value in os.environ.items() if _VARIABLES.fullmatch(name)},
+        start_new_session=True,
+    )
 
 
 def _arguments(profile: Profile) -> dict[str, Any]:

@@ -1,0 +1,193 @@
+"""Decides when to submit and cancel batch jobs. Agents end their own jobs when they are idle."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from fractions import Fraction
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria.fleet.batch.jobs import PAUSE_SECONDS, Jobs, read_jobs
+from noria.fleet.batch.profiles import Profile
+from noria.fleet.batch.queue import Queue
+from noria.fleet.batch.systems import SYSTEMS
+from noria.fleet.messages import SANDBOX, Offer
+from noria.fleet.miner.service import Fleet
+from noria.fleet.miner.snapshot import AgentState, Waiting
+from noria.fleet.miner.work import Need
+from noria.fleet.tickets import Tickets
+from noria.primitives.errors import OperationError
+from noria.primitives.times import format_time
+
+COMING_MAX: Final = 2
+"""Jobs of one profile whose agents have yet to join."""
+TICK_SECONDS: Final = 1.0
+RETRY_SECONDS: Final = 60.0
+
+_log = structlog.get_logger(__name__)
+
+
+class _Supply:
+    """One profile's jobs, and the demand for them."""
+
+    def __init__(self, jobs: Jobs, now: float) -> None:
+        self.jobs = jobs
+        self.profile = jobs.profile
+        self.wanted = Fraction()
+        self._offers = dict[str, tuple[Offer, float]]()
+        self._last_wanted = now
+        self._last_unwanted = now
+
+    def update(self, agents: Sequence[AgentState], now: float) -> None:
+        tickets = {job.ticket for job in self.jobs.live}
+        self._offers = {
+            ticket: seen for ticket, seen in self._offers.items() if now - seen[1] < PAUSE_SECONDS
+        }
+        self._offers |= {agent.ticket: (agent.offer, now) for agent in agents if agent.ticket in tickets}
+        self.jobs.update(agents)
+
+    def fits(self, need: Need) -> bool:
+        if need.kind != SANDBOX and not self.profile.native:
+            return False
+        # Real agents may lack what the profile promises, such as a jail. More of them would not help.
+        if self._offers and not any(need.fits(offer) for offer, _ in self._offers.values()):
+            return False
+        memory_bytes = need.memory_bytes + need.model_bytes
+        return self.profile.fits(need.cores, memory_bytes, need.seconds, need.gpus, need.gpu_memory_bytes)
+
+    def take(self, need: Need, count: Fraction) -> Fraction:
+        """Plan jobs for `count` units, and return the units that are left over."""
+        profile = self.profile
+        shares = (
+            (profile.cores, need.cores),
+            (profile.memory_bytes - need.model_bytes, need.memory_bytes),
+            (profile.gpus, need.gpus),
+        )
+        per_job = min(whole // part for whole, part in shares if part)
+        taken = min(count / per_job, len(self.jobs.coming) + self._room() - self.wanted)
+        self.wanted += taken
+        return count - taken * per_job
+
+    def scale(self, now: float) -> None:
+        coming = self.jobs.coming
+        if self.wanted:
+            self._last_wanted = now
+            has_waited = now - self._last_unwanted >= self.profile.wait_seconds
+            if has_waited and len(coming) < min(math.ceil(self.wanted), COMING_MAX) and self._room():
+                self.jobs.submit()
+            return
+        self._last_unwanted = now
+        if now - self._last_wanted >= self.profile.poll_seconds:
+            self._last_wanted = now
+            self.jobs.cancel([job for job in coming if job.id is not None and job.state == "waiting"])
+
+    def lines(self) -> list[str]:
+        jobs = self.jobs
+        lines = [f"{len(jobs.live)} of at most {self.profile.jobs_max} jobs", jobs.obstacle(), jobs.problem]
+        for job in jobs.live:
+            state = "starting" if job.state == "running" and job.joined is None else job.state
+            lines.append(f"{job.label}: {state}; submitted {format_time(job.submitted)}; ticket {job.ticket}")
+        return [f"{self.profile.name}: {line}" for line in lines if line]
+
+    def _room(self) -> int:
+        return 0 if self.jobs.obstacle() else max(0, self.profile.jobs_max - len(self.jobs.live))
+
+
+class Scaler:
+    """Keeps as many batch jobs as the waiting work of `fleet` needs.
+
+    `folder` holds the records of jobs, so a new scaler goes on with those of the last one. `keys` are the
+    miner's secret paths. Unusable records raise `InvalidProfile`.
+
+    Attributes
+    ----------
+    status
+        Lines for the operator. Any thread may read them.
+    """
+
+    def __init__(
+        self,
+        profiles: Sequence[Profile],
+        fleet: Fleet,
+        tickets: Tickets,
+        folder: Path,
+        keys: Sequence[Path] = (),
+        *,
+        queue: Queue | None = None,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.status = list[str]()
+        self._fleet = fleet
+        self._tickets = tickets
+        self._folder = folder
+        self._queue = queue or Queue()
+        self._clock = clock
+        self._supplies = [
+            _Supply(Jobs(profile, folder, tickets, self._queue, keys, clock), clock()) for profile in profiles
+        ]
+
+    def run(self, stop: threading.Event) -> None:
+        """Scale until `stop` is set. The jobs stay, because their agents wait for a miner that restarts."""
+        with closing(self._queue):
+            self.end_removed_profiles()
+            while not stop.is_set():
+                try:
+                    self.step()
+                except Exception:
+                    _log.exception("batch_scaling_failed")
+                    self.status = ["scaling has failed: see the node's log"]
+                    stop.wait(RETRY_SECONDS)
+                stop.wait(TICK_SECONDS)
+
+    def end_removed_profiles(self) -> None:
+        """End the jobs of profiles that no longer exist. A failure leaves them to the next start."""
+        current = {supply.jobs.record for supply in self._supplies}
+        for system in SYSTEMS:
+            for record in set(self._folder.glob(f"*.{system}.json")) - current:
+                try:
+                    jobs = [job for job in read_jobs(record) if job.ended is None]
+                    for job in jobs:
+                        self._tickets.remove(job.ticket)
+                    if ids := [job.id for job in jobs if job.id is not None]:
+                        self._queue.cancel(system, ids)
+                    record.unlink()
+                except (OperationError, OSError) as error:
+                    _log.warning("batch_jobs_not_cancelled", record=str(record), reason=str(error))
+
+    def step(self) -> None:
+        """Submit at most one job for each profile. It blocks while a batch system answers."""
+        self._for_each(lambda supply: supply.update(self._fleet.snapshot().agents, self._clock()))
+        self._plan(self._fleet.snapshot().waiting)
+        self._for_each(lambda supply: supply.scale(self._clock()))
+        self.status = [line for supply in self._supplies for line in supply.lines()]
+
+    def _for_each(self, act: Callable[[_Supply], None]) -> None:
+        for supply in self._supplies:
+            try:
+                act(supply)
+            except (OperationError, OSError) as error:
+                supply.jobs.complain(str(error))
+
+    def _plan(self, waiting: Sequence[Waiting]) -> None:
+        for supply in self._supplies:
+            supply.wanted = Fraction()
+        hopeless = set[Need]()
+        for each in waiting:
+            fitting = [supply for supply in self._supplies if supply.fits(each.need)]
+            fitting = [supply for supply in fitting if not supply.profile.gpus] or fitting
+            left = Fraction(each.count)
+            for supply in fitting:
+                left = supply.take(each.need, left)
+            if all(supply.jobs.obstacle() and not supply.jobs.live for supply in fitting):
+                hopeless.add(each.need)
+        if hopeless:
+            # Requesters read this, so it leaves out the site's logs and paths.
+            self._fleet.refuse_waiting(
+                "the miner's batch system cannot supply a fitting machine now", hopeless
+            )
