@@ -74,14 +74,16 @@ class World:
     is_unreadable: bool = False
     checks: int = 0
     now: float = 1e9
+    gpus: tuple = ()
     miner: Miner = field(init=False)
 
     def has_command(self, name):
         return name == "true"
 
-    def start(self, owner, call, payload, folder, spool, on_log):
+    def start(self, owner, call, payload, folder, spool, on_log, gpus):
         self.runs.append(FakeRun(call, bytes(payload), spool))
         self.runs[-1].on_log = on_log
+        self.runs[-1].gpus = gpus
         return self.runs[-1]
 
     def release(self, owner):
@@ -100,7 +102,7 @@ class World:
         results = KeptResults(folder / "kept", miner.journal, GIB, lambda: self.now)
         await results.open()
         with closing(UploadStore(folder, pinned={}, program_bytes_max=0, durable=False, **limits)) as uploads:
-            settings = MachineSettings(folder, self.cores, self.cores * GIB, room)
+            settings = MachineSettings(folder, self.cores, self.cores * GIB, room, gpus=self.gpus)
             host = Host(self, settings, uploads, results, self.fixed or self.is_member)
             yield host
             await host.close()

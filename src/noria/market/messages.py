@@ -81,6 +81,12 @@ FOLDER_REFUSED: Final = "folder-refused"
 Hash: TypeAlias = Annotated[bytes, Meta(min_length=32, max_length=32)]
 Miner: TypeAlias = Annotated[bytes, Meta(min_length=20, max_length=20)]
 Signed: TypeAlias = Annotated[bytes, Meta(min_length=65, max_length=65)]
+GPUS_MAX: Final = 64
+"""The most GPUs of one machine."""
+GPU_CORES: Final = 16
+"""By default, a GPU costs as much as this many cores."""
+GPU_CORES_MAX: Final = 1024
+
 Count: TypeAlias = Annotated[int, Meta(ge=0, le=2**53)]
 Fuel: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 WeiText: TypeAlias = Annotated[str, Meta(pattern=r"^(0|[1-9][0-9]{0,28})$")]
@@ -369,7 +375,7 @@ class Read(Message, frozen=True, tag="read", omit_defaults=True):
     chunk: Hash | None = None
 
 
-class Native(Message, frozen=True, tag="native"):
+class Native(Message, frozen=True, tag="native", omit_defaults=True):
     """Request a miner's native offer, which only members get. The response is `NativeOffer`.
 
     Attributes
@@ -378,10 +384,13 @@ class Native(Message, frozen=True, tag="native"):
         The requester's account signs `native_digest`, which names the sending peer.
     command
         A program that the miner should look for; empty for none.
+    wants_shapes
+        Whether the offer may describe single machines and GPUs. Older miners refuse this as malformed.
     """
 
     signature: Signed
     command: Annotated[str, Meta(max_length=4096)] = ""
+    wants_shapes: bool = False
 
 
 def native_digest(genesis_root: Hash32, peer: str) -> Hash32:
@@ -582,7 +591,24 @@ class ModelList(Message, frozen=True, tag="model-list"):
     problem: Reason = ""
 
 
-class NativeOffer(Message, frozen=True, tag="native-offer"):
+class Shape(Message, frozen=True):
+    """A kind of machine on which a miner runs native calls.
+
+    Attributes
+    ----------
+    gpus
+        The memory of each GPU, in bytes.
+    seconds
+        The longest time limit of a call; 0 for any.
+    """
+
+    cores: Count
+    memory_bytes: Count
+    gpus: Annotated[tuple[Count, ...], Meta(max_length=GPUS_MAX)] = ()
+    seconds: Count = 0
+
+
+class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     """What a miner offers to native calls.
 
     Attributes
@@ -597,6 +623,12 @@ class NativeOffer(Message, frozen=True, tag="native-offer"):
         Whether the jail has the requested program.
     kept
         The ids of this requester's resumable units that still run, or whose results it has not acknowledged.
+    shapes
+        The kinds of machine, of which one must fit a call. Without any, one machine has the totals.
+    gpus, gpu_cores
+        The total of GPUs, and the number of cores whose price each costs.
+    has_agents
+        Whether a call may lose its machine, and start again on another.
     """
 
     cores: Count
@@ -605,6 +637,14 @@ class NativeOffer(Message, frozen=True, tag="native-offer"):
     pythons: Annotated[list[Name], Meta(max_length=64)]
     has_command: bool
     kept: Annotated[list[Hash], Meta(max_length=UNIT_NUMBERS_MAX)]
+    shapes: Annotated[tuple[Shape, ...], Meta(max_length=64)] = ()
+    gpus: Count = 0
+    gpu_cores: Annotated[int, Meta(ge=0, le=GPU_CORES_MAX)] = 0
+    has_agents: bool = False
+
+    def without_shapes(self) -> NativeOffer:
+        """Return the offer for an older client, which refuses further fields."""
+        return msgspec.structs.replace(self, shapes=(), gpus=0, gpu_cores=0, has_agents=False)
 
 
 class Followed(Message, frozen=True, tag="followed"):

@@ -20,7 +20,14 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from noria.market.messages import BLOB_BYTES_MAX, NATIVE_FUEL_MAX, NATIVE_PROGRAM, Message
+from noria.market.messages import (
+    BLOB_BYTES_MAX,
+    GPU_CORES_MAX,
+    GPUS_MAX,
+    NATIVE_FUEL_MAX,
+    NATIVE_PROGRAM,
+    Message,
+)
 from noria.primitives.errors import Error
 from noria.work.files.manifest import MANIFEST_BYTES_MAX
 from noria.work.preludes.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX
@@ -81,6 +88,10 @@ class Call(Message, frozen=True, omit_defaults=True):
     checkpoint
         The file that returns if the call fails, and that it may change if its folder has one. Miners of 0.3.0
         refuse it.
+    gpus, gpu_memory_bytes
+        The number of whole GPUs, and the least memory of each.
+    gpu_cores
+        The agreed price of one GPU, as a number of cores. A miner that asks more refuses the call.
     """
 
     cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
@@ -93,15 +104,23 @@ class Call(Message, frozen=True, omit_defaults=True):
     is_resumable: bool = False
     env: Annotated[tuple[tuple[VariableName, Argument], ...], Meta(max_length=ENV_COUNT_MAX)] = ()
     checkpoint: Annotated[str, Meta(pattern=rf"\A({CHECKPOINT_NAME})?\Z")] = ""
+    gpus: Annotated[int, Meta(ge=0, le=GPUS_MAX)] = 0
+    gpu_memory_bytes: Annotated[int, Meta(ge=0, le=2**53)] = 0
+    gpu_cores: Annotated[int, Meta(ge=0, le=GPU_CORES_MAX)] = 0
+
+    @property
+    def priced_cores(self) -> int:
+        """The number of cores that cost as much as the call's cores and GPUs."""
+        return self.cores + self.gpus * self.gpu_cores
 
     @property
     def fuel_limit(self) -> int:
         """The fuel of the whole time limit."""
-        return self.cores * self.seconds * FUEL_PER_CORE_SECOND
+        return self.priced_cores * self.seconds * FUEL_PER_CORE_SECOND
 
     def fuel(self, milliseconds: int) -> int:
         """Return the fuel of a run that took this long."""
-        return min(self.fuel_limit, self.cores * max(1, milliseconds) * FUEL_PER_CORE_SECOND // 1000)
+        return min(self.fuel_limit, self.priced_cores * max(1, milliseconds) * FUEL_PER_CORE_SECOND // 1000)
 
 
 _CALLS: Final = msgspec.msgpack.Decoder(Call)
@@ -126,9 +145,14 @@ def split_input(data: bytes) -> tuple[Call, memoryview]:
         raise InvalidCall(f"{UNREADABLE}: {error}"[:300]) from None
     if bool(call.command) == bool(call.python) or (call.command and call.packages):
         raise InvalidCall("a native call runs either a command or a Python function")
+    if not call.gpus and (call.gpu_memory_bytes or call.gpu_cores):
+        raise InvalidCall("a native call without GPUs names neither their memory nor their price")
     if call.fuel_limit > NATIVE_FUEL_MAX:
         hours = NATIVE_FUEL_MAX // FUEL_PER_CORE_SECOND // 3600
-        raise InvalidCall(f"a call reserves at most {hours:,} core hours: lower its cores or its time limit")
+        note = f", and a GPU counts as {call.gpu_cores} cores" if call.gpu_cores else ""
+        raise InvalidCall(
+            f"a call reserves at most {hours:,} core hours{note}: lower its cores or its time limit"
+        )
     check_env(call.env)
     return call, memoryview(data)[4 + length :]
 

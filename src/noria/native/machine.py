@@ -16,7 +16,11 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from noria._core import MachineFailure
+from noria.market.messages import GPU_CORES
 from noria.native.calls import MEMORY_BYTES_MIN, Call
+from noria.native.gpus.builds import check_builds
+from noria.native.gpus.claims import claim_gpus
+from noria.native.gpus.devices import Gpu
 from noria.native.jail import worker
 from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
@@ -51,6 +55,8 @@ class MachineSettings:
         Interpreters beside that of this process.
     hidden
         The miner's keys. No folder that calls may read can contain one.
+    gpus, gpu_cores
+        The GPUs that calls may get, and the number of cores whose price each costs.
     niceness
         What calls add to the niceness of this process.
     """
@@ -62,6 +68,8 @@ class MachineSettings:
     paths: tuple[Path, ...] = ()
     pythons: tuple[Path, ...] = ()
     hidden: tuple[Path, ...] = ()
+    gpus: tuple[Gpu, ...] = ()
+    gpu_cores: int = GPU_CORES
     niceness: int = 10
 
 
@@ -82,6 +90,7 @@ class Ended:
     output: bytes
     log: bytes
     milliseconds: int
+    has_raised: bool = False
 
 
 class Run(Future[Ended]):
@@ -131,6 +140,7 @@ class _Order:
     folder: FolderSource | None
     spool: Path
     on_log: OnLog | None
+    gpus: list[Gpu]
 
 
 @dataclass(eq=False, slots=True)
@@ -192,6 +202,10 @@ class Machine:
         """Return whether calls can run this program."""
         return self._view.has_command(name)
 
+    def commands(self) -> set[str]:
+        """Return the names of the programs that calls find."""
+        return self._view.commands()
+
     def start(
         self,
         owner: Hashable,
@@ -200,16 +214,22 @@ class Machine:
         folder: FolderSource | None,
         spool: Path,
         on_log: OnLog | None = None,
+        gpus: Sequence[int] = (),
     ) -> Run:
         """Start a call, and return at once. Only calls of one `owner` share a jail.
 
         `spool` gets the distinct chunks of the new files, as `noria.native.outputs.spooled` expects them.
+        `gpus` are the indices of the GPUs that the caller has reserved for the call.
         """
         run = Run()
+        devices = [gpu for index, gpu in enumerate(self.settings.gpus) if index in gpus]
+        if len(devices) != call.gpus:
+            run.settle(MachineFailure(f"the machine has reserved {len(devices)} of {call.gpus} GPUs"))
+            return run
         length = 4 + int.from_bytes(payload[:4], "little")
         bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
         runner = call.python, call.packages, call.env, call.checkpoint, bootstrap
-        kind = owner, call.cores, call.memory_bytes, runner
+        kind = owner, call.cores, call.memory_bytes, tuple(gpus), runner
         with self._lock:
             if self._is_closed:
                 run.settle(MachineFailure("the machine has stopped running native calls"))
@@ -223,7 +243,7 @@ class Machine:
                 self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
                 thread.start()
             lane.run = run
-            lane.orders.put(_Order(run, call, rest, folder, spool, on_log))
+            lane.orders.put(_Order(run, call, rest, folder, spool, on_log, devices))
             # An idle jail keeps its memory, so it must fit beside the running ones.
             for idle in [lane for lane in self._lanes if lane.run is None]:
                 if (
@@ -264,21 +284,12 @@ class Machine:
         outcome: Ended | BaseException
         try:
             with ExitStack() as stack:
-                packages = self._packages_of(order, stack)
-                jail = Jail(
-                    self._folder / str(next(self._numbers)),
-                    self._view,
-                    order.call,
-                    packages,
-                    bootstrap,
-                    niceness=self._niceness,
-                )
-                stack.callback(self._storage.forget, jail)
-                stack.callback(jail.close)
+                jail = self._open_jail(order, bootstrap, stack)
                 watch = Watch(jail, self._storage, order.call.memory_bytes)
                 while True:
                     outcome, is_reusable = self._run(lane, jail, watch, order)
-                    if not is_reusable:
+                    # An idle jail would keep its GPUs, with their memory and their random generators.
+                    if not is_reusable or order.gpus:
                         break
                     with self._lock:
                         lane.run = None
@@ -298,6 +309,23 @@ class Machine:
                 with suppress(OSError):
                     order.spool.unlink()
             order.run.settle(outcome)
+
+    def _open_jail(self, order: _Order, bootstrap: bytes, stack: ExitStack) -> Jail:
+        def on_wait() -> None:
+            order.run.note = "waiting for a GPU that another miner or executor uses"
+            order.run.check()
+
+        packages = self._packages_of(order, stack)
+        keep_gpus = stack.enter_context(claim_gpus(order.gpus, on_wait))
+        order.run.note = ""
+        folder = self._folder / str(next(self._numbers))
+        jail = Jail(
+            folder, self._view, order.call, packages, bootstrap, gpus=order.gpus, niceness=self._niceness
+        )
+        jail.on_stuck = keep_gpus
+        stack.callback(self._storage.forget, jail)
+        stack.callback(jail.close)
+        return jail
 
     def _next_order(self, lane: _Lane, watch: Watch) -> _Order | None:
         # A runner could have set a timer that wakes it, so the limits hold for an idle jail too.
@@ -324,7 +352,8 @@ class Machine:
             return []
         use = self._packages.use(python.program, call.packages, run.stopping, partial(setattr, run, "note"))
         folder = stack.enter_context(use)
-        run.note = ""
+        if order.gpus:
+            check_builds(folder, order.gpus[0].vendor)
         return [folder.absolute()]
 
     def _own_packages(self, python: Path) -> list[Path]:
@@ -383,7 +412,8 @@ class Machine:
                 raise out_of_memory(call.memory_bytes)
         except LimitReached as limit:
             return Ended(limit.status, limit.reason.encode(), exchange.log, exchange.milliseconds), False
-        return Ended(status, output, exchange.log, exchange.milliseconds), watch.rest()
+        has_raised = status == Status.OK and not exchange.has_succeeded
+        return Ended(status, output, exchange.log, exchange.milliseconds, has_raised), watch.rest()
 
     def _lay_out(self, lane: _Lane, jail: Jail, order: _Order) -> None:
         def check() -> None:

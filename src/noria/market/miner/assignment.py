@@ -452,7 +452,7 @@ class Assignment:
             if unit is None or unit.state is UnitStage.RELEASING:
                 continue
             if spent_seconds := unit.spent_seconds:
-                self._abandoned.add(unit.cores * spent_seconds)
+                self._abandoned.add(unit.priced_cores * spent_seconds)
             if unit.state is UnitStage.RUNNING:
                 running.append(unit)
             elif unit.state is UnitStage.QUEUED:
@@ -519,7 +519,7 @@ class Assignment:
         if unit.native is not None:
             unit.native.mark_paid()
         unit.state = UnitStage.RELEASING
-        self._abandoned.offset(unit.cores * unit.spent_seconds)
+        self._abandoned.offset(unit.priced_cores * unit.spent_seconds)
         self._paid_seconds += unit.spent_seconds
         return record
 

@@ -34,6 +34,18 @@ class NativeOrder(Protocol):
         """The memory that the call reserves."""
 
     @property
+    def priced_cores(self) -> int:
+        """The number of cores that cost as much as the call's cores and GPUs."""
+
+    @property
+    def gpus(self) -> int:
+        """The GPUs that the call reserves."""
+
+    @property
+    def lacks_gpus(self) -> bool:
+        """Whether other calls have the GPUs that this one needs."""
+
+    @property
     def is_known(self) -> bool:
         """Whether the call runs already or has a kept result, so that the order needs no cores."""
 
@@ -104,7 +116,7 @@ class NativeHost(Protocol):
     def sweep(self, assignments: Sequence[Assignment]) -> None:
         """Delete the results that are due, given all active native assignments."""
 
-    def set_waiting(self, is_waiting: bool) -> None:
+    def set_waiting(self, is_waiting: bool, *, only_for_gpus: bool = False) -> None:
         """Record whether an ordered unit waits for cores. If so, calls without an order must give way."""
 
     def status(self) -> dict[str, object]:

@@ -247,11 +247,16 @@ class UnitScheduler:
         in_pool = self._ordinary.in_pool
         load = host.load
         is_blocked = False
+        are_gpus_promised = False
         for each in sorted(set(ready).difference(startable), key=self._turns.rank):
             if (call := calls.get(each)) is None:
                 if self._fits_beside(host.reserved_bytes, self.model(each)):
                     fits = not load or load + in_pool < self.workers
                     return [*startable, each] if fits else startable
+            elif call.lacks_gpus or (call.gpus and are_gpus_promised):
+                # This turn gets the next free GPUs, and leaves the cores to others until then.
+                are_gpus_promised = True
+                continue
             elif not is_blocked and (needed := call.load()) <= self.workers:
                 fits = needed + in_pool <= self.workers
                 fits = fits and self._fits_beside(host.reserved_bytes + call.memory_bytes, None)
@@ -369,7 +374,9 @@ class UnitScheduler:
                 startable = self._within_cluster(ready, cluster)
             if not startable:
                 if self.native is not None:
-                    self.native.set_waiting(bool(ready) or self._is_crowded(self.native))
+                    is_waiting = bool(ready) or self._is_crowded(self.native)
+                    only_for_gpus = cluster is None and all(map(_lacks_gpus, ready))
+                    self.native.set_waiting(is_waiting, only_for_gpus=only_for_gpus)
                 return
             self._take_turn(min(startable, key=self._turns.rank))
 
@@ -574,6 +581,10 @@ class UnitScheduler:
         if not self._closed:
             self._on_unit_done(assignment)
             self.fill()
+
+
+def _lacks_gpus(assignment: Assignment) -> bool:
+    return (call := assignment.next_call) is not None and call.lacks_gpus
 
 
 def _needs_no_cores(assignment: Assignment) -> bool:

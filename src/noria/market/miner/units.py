@@ -93,6 +93,11 @@ class OrderedUnit:
         return 1 if self.native is None else self.native.cores
 
     @property
+    def priced_cores(self) -> int:
+        """What each second of the unit counts in turns, with its GPUs at their price."""
+        return 1 if self.native is None else self.native.priced_cores
+
+    @property
     def input_bytes(self) -> int:
         """The length of the input, until the unit has finished."""
         return self.inline_bytes + sum(part.size for part in self.parts if isinstance(part, BlobPart))

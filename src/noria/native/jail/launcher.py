@@ -25,7 +25,7 @@ def expose(command: list[str]) -> None:
     if libc.unshare(_NEW_MOUNT_NAMESPACE):
         raise OSError(ctypes.get_errno(), "cannot mount as root")
     mount("none", "/", None, _RECURSIVE | _PRIVATE)
-    places = [at + 1 for at, word in enumerate(command) if word in ("--bind", "--ro-bind")]
+    places = [at + 1 for at, word in enumerate(command) if word in ("--bind", "--ro-bind", "--dev-bind")]
     sources = {at: os.open(command[at], os.O_PATH) for at in places}
     mount("tmpfs", "/tmp", b"tmpfs", 0)
     for at, descriptor in sources.items():
@@ -44,7 +44,8 @@ def main(niceness: int, command: list[str]) -> None:
     program = os.open(command[0], os.O_PATH)
     if os.geteuid() == 0:
         expose(command)
-        os.setgroups([])
+        devices = [command[at + 1] for at, word in enumerate(command) if word == "--dev-bind"]
+        os.setgroups(list({os.stat(device).st_gid for device in devices} - {0}))
         os.setgid(NOBODY)
         os.setuid(NOBODY)
     os.execve(program, command, {})

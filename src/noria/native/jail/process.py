@@ -17,6 +17,7 @@ from typing import Final
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
+from noria.native.gpus.devices import Gpu
 from noria.native.jail import launcher, worker
 from noria.native.jail.seccomp import ARCHITECTURES, build_filter
 from noria.native.jail.usage import Meter
@@ -44,6 +45,7 @@ BIND_FOLDERS: Final = (
     "this container's root cannot be mounted again, so bind that path into the container. With Apptainer, "
     "add it to `-B /usr,/etc/ld.so.cache,/etc/alternatives`"
 )
+BATCH_VARIABLES: Final = ("SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID", "SGE_TASK_ID", "_CONDOR_JOB_AD")
 SYSTEMD: Final = Path("/run/systemd/system")
 TRIAL_LIMITS: Final = {"memory": "memory.max:67108864", "cores": "cpu.max:100000 ", "processes": "pids.max:8"}
 """What the trial scope's files say if the kernel enforces each limit."""
@@ -76,6 +78,11 @@ def remove_folder(folder: Path) -> None:
         folder.rmdir()
 
 
+def is_batch_job() -> bool:
+    """Return whether a batch system has started this process."""
+    return any(name in os.environ for name in BATCH_VARIABLES)
+
+
 def _scope(*limits: str) -> list[str]:
     user = ["--user"] if os.geteuid() else []
     return [
@@ -94,7 +101,8 @@ def _scope(*limits: str) -> list[str]:
 def _try_scope() -> str | None:
     """Return the limits that a process reads in a trial scope, or None if systemd gives this user none."""
     with suppress(OSError, subprocess.TimeoutExpired):
-        if SYSTEMD.is_dir():
+        # A scope would take the jail out of a batch job's cgroup, and so out of its limits.
+        if SYSTEMD.is_dir() and not is_batch_job():
             scope = _scope("MemoryMax=64M", "MemorySwapMax=0", "TasksMax=8", "CPUQuota=100%")
             trial = subprocess.run([*scope, "sh", "-c", READ_LIMITS], capture_output=True, timeout=10)
             return None if trial.returncode else trial.stdout.decode(errors="replace")
@@ -119,6 +127,7 @@ class Jail:
     """A started jail for calls like `call`. It dies with the thread that has created it.
 
     Each wait calls `tick` at least four times a second, which raises to end the wait.
+    `close` calls `on_stuck` if a process survives.
     """
 
     def __init__(
@@ -129,18 +138,20 @@ class Jail:
         packages: Sequence[Path],
         bootstrap: bytes,
         *,
+        gpus: Sequence[Gpu] = (),
         niceness: int = 0,
     ) -> None:
         self.folder = folder
         self.files = folder / "own" / "files"
         self.tick: Callable[[], None] = lambda: None
+        self.on_stuck: Callable[[], None] = lambda: None
         self._meter: Meter | None = None
         self._niceness = niceness
         self._autogroup: int | None = None
         self._stack = ExitStack()
         try:
             self._prepare(bootstrap)
-            self._start(view, call, packages)
+            self._start(view, call, packages, gpus)
         except BaseException:
             self.close()
             raise
@@ -179,6 +190,7 @@ class Jail:
         """Kill all processes, and remove the folder once they are dead."""
         with self._stack:
             if self._meter is not None and not self.kill():
+                self.on_stuck()
                 return
         with suppress(OSError):
             remove_folder(self.folder)
@@ -230,7 +242,7 @@ class Jail:
             if os.geteuid() == 0:
                 os.chown(self.folder / name, launcher.NOBODY, launcher.NOBODY)
 
-    def _start(self, view: View, call: Call, packages: Sequence[Path]) -> None:
+    def _start(self, view: View, call: Call, packages: Sequence[Path], gpus: Sequence[Gpu]) -> None:
         if sys.platform != "linux" or platform.machine() not in ARCHITECTURES:
             raise JailUnavailable("native calls need Linux on x86-64 or AArch64", "use another machine")
         if (bubblewrap := shutil.which("bwrap")) is None:
@@ -252,7 +264,7 @@ class Jail:
                 *(_scope(*limits) if has_scopes() else ()),
                 *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),
                 *(bubblewrap, "--seccomp", str(rules.fileno())),
-                *view.options(self.folder, python, packages, call.cores, memory),
+                *view.options(self.folder, python, packages, call.cores, memory, gpus),
                 *(str((python or view.own).program), "-P", "-S", f"{worker.OWN}/worker.py"),
                 *(str(inner.fileno()), str(tasks), *(f"/packages/{n}" for n in range(len(packages)))),
             ]

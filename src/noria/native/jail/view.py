@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.native.gpus.devices import Gpu, jail_options
 from noria.native.jail.worker import HOME, OWN, WORK
 
 SYSTEM: Final = (
@@ -131,8 +132,19 @@ class View:
         forms = Path(os.path.normpath(found)), Path(found).resolve()
         return all(any(map(form.is_relative_to, folders)) for form in forms)
 
+    def commands(self) -> set[str]:
+        """Return the names of the programs on a jail's ``PATH``."""
+        names = {path.name for folder in self._search for path in Path(folder).glob("*")}
+        return set(filter(self.has_command, names))
+
     def options(
-        self, folder: Path, python: Python | None, packages: Sequence[Path], cores: int, memory_bytes: int
+        self,
+        folder: Path,
+        python: Python | None,
+        packages: Sequence[Path],
+        cores: int,
+        memory_bytes: int,
+        gpus: Sequence[Gpu],
     ) -> list[str]:
         """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on."""
         words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]
@@ -155,6 +167,7 @@ class View:
                 )
         for index, source in enumerate(packages):
             words += "--ro-bind", source, f"/packages/{index}"
+        words += jail_options(gpus)
         for name in ETC:
             words += "--symlink", f"{OWN}/{name}", f"/etc/{name}"
         # Blender prints an error in each call without it.

@@ -16,15 +16,18 @@ from noria.market.messages import (
     NativeOffer,
     Read,
     Refused,
+    Shape,
     Unit,
 )
 from noria.market.miner.admission import Declined, input_bytes
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
+from noria.native.gpus.devices import sizes_of
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.kept import KeptResults, Key
 from noria.native.miner.runs import CallOrder, Runs, load_parts
+from noria.native.shapes import price_lack, shape_lack
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
@@ -54,6 +57,7 @@ class Host:
     ) -> None:
         self._machine = machine
         self._settings = settings
+        self._shapes = (Shape(settings.cores, settings.memory_bytes, sizes_of(settings.gpus)),)
         self._kept = kept
         self._members = members
         self.uploads = uploads
@@ -82,9 +86,9 @@ class Host:
         """Return whether the kept results leave room for another call of an account."""
         return self._kept.has_room(account)
 
-    def set_waiting(self, is_waiting: bool) -> None:
+    def set_waiting(self, is_waiting: bool, *, only_for_gpus: bool = False) -> None:
         """Record whether an ordered unit waits for cores."""
-        self._runs.set_waiting(is_waiting)
+        self._runs.set_waiting(is_waiting, only_for_gpus=only_for_gpus)
 
     def status(self) -> dict[str, object]:
         """Return the totals and the activity for the RPC."""
@@ -96,6 +100,8 @@ class Host:
             "running": len(calls),
             "orphans": sum(not running.orders for running in calls),
             "reservedCores": self.load,
+            "gpus": len(self._settings.gpus),
+            "reservedGpus": len(self._runs.reserved_gpus),
             "kept": len(self._kept.results),
             "keptBytes": self._kept.size,
         }
@@ -141,7 +147,17 @@ class Host:
         settings = self._settings
         pythons = self._machine.pythons[:64]
         storage_bytes = min(settings.storage_bytes, self.uploads.share_bytes)
-        return NativeOffer(settings.cores, settings.memory_bytes, storage_bytes, pythons, has_command, units)
+        return NativeOffer(
+            settings.cores,
+            settings.memory_bytes,
+            storage_bytes,
+            pythons,
+            has_command,
+            units,
+            shapes=self._shapes if settings.gpus else (),
+            gpus=len(settings.gpus),
+            gpu_cores=settings.gpu_cores if settings.gpus else 0,
+        )
 
     # ------------------------------------------------------------ orders
 
@@ -167,10 +183,8 @@ class Host:
     def _lack(self, call: Call) -> str:
         """Return why this machine can never run a call; empty if it can. Reads the disk."""
         settings = self._settings
-        if call.cores > settings.cores:
-            return f"offers {settings.cores} cores, not {call.cores}"
-        if call.memory_bytes > settings.memory_bytes:
-            return f"offers {settings.memory_bytes >> 20:,} MiB of memory, not {call.memory_bytes >> 20:,}"
+        if lack := shape_lack(self._shapes, call) or price_lack(settings.gpu_cores, call):
+            return lack
         if call.python and call.python not in self._machine.pythons:
             return f"has no Python {call.python}"
         # A program with a path may be one of the call's files.

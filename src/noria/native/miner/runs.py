@@ -21,6 +21,7 @@ from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, Byt
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.native.calls import Call
+from noria.native.gpus.devices import choose_gpus, sizes_of
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.miner.kept import KeptResult, KeptResults, Key
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -42,6 +43,7 @@ class Running:
 
     call: Call
     assignment: int
+    gpus: tuple[int, ...] = ()
     orders: list[CallOrder] = field(default_factory=list)
     run: Run | None = None
     is_stopped: bool = False
@@ -75,6 +77,21 @@ class CallOrder:
     def memory_bytes(self) -> int:
         """The memory that the call reserves."""
         return self.call.memory_bytes
+
+    @property
+    def priced_cores(self) -> int:
+        """The number of cores that cost as much as the call's cores and GPUs."""
+        return self.call.priced_cores
+
+    @property
+    def gpus(self) -> int:
+        """The GPUs that the call reserves."""
+        return self.call.gpus
+
+    @property
+    def lacks_gpus(self) -> bool:
+        """Whether other calls have the GPUs that this one needs."""
+        return self.runs.free_gpus(self.call) is None
 
     @property
     def is_known(self) -> bool:
@@ -189,6 +206,15 @@ class Runs:
             sum(call.cores for call in calls), -(-memory_bytes * settings.cores // settings.memory_bytes)
         )
 
+    @property
+    def reserved_gpus(self) -> set[int]:
+        """The indices of the GPUs that calls have."""
+        return {index for running in self._reserved for index in running.gpus}
+
+    def free_gpus(self, call: Call) -> tuple[int, ...] | None:
+        """Return the GPUs that a call would get now, or None if it must wait."""
+        return choose_gpus(sizes_of(self._settings.gpus), self.reserved_gpus, call) if call.gpus else ()
+
     def start(self, order: CallOrder, unit: OrderedUnit) -> None:
         """Serve an order from a kept result, a running call or a new one."""
         key = order.key
@@ -200,7 +226,7 @@ class Runs:
             self._tasks.spawn(self._answer_again(order, kept))
             return
         if (running := self.running.get(key)) is None:
-            running = self.running[key] = Running(order.call, record.id)
+            running = self.running[key] = Running(order.call, record.id, self.free_gpus(order.call) or ())
             self._reserved.add(running)
             self._tasks.spawn(self._run(key, running, unit))
         running.assignment = record.id
@@ -215,9 +241,11 @@ class Runs:
         if running.run is not None:
             running.run.stop()
 
-    def set_waiting(self, is_waiting: bool) -> None:
+    def set_waiting(self, is_waiting: bool, *, only_for_gpus: bool = False) -> None:
         """Kill the youngest orphan once ordered work has waited for `ORPHAN_SECONDS`."""
         orphans = [key for key, running in self.running.items() if not running.orders]
+        if only_for_gpus:
+            orphans = [key for key in orphans if self.running[key].call.gpus]
         if self._timer is not None:
             self._timer.cancel()
         if not (is_waiting and orphans):
@@ -268,7 +296,9 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         log("native_call_started", requester=f"0x{key[0].hex()}", runs=what, cores=call.cores)
         folder = None if unit.folder is None else unit.folder.source
-        running.run = self._machine.start(record.id, call, payload, folder, spool, running.log.write)
+        running.run = self._machine.start(
+            record.id, call, payload, folder, spool, running.log.write, running.gpus
+        )
         del pieces, payload
         outcome = asyncio.wrap_future(running.run)
         await asyncio.wait([outcome])

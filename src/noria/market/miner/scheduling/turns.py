@@ -33,6 +33,7 @@ class _Account:
 class _Charge:
     account: _Account
     cores: int
+    priced_cores: int
     seconds: float
     begun_at: float
 
@@ -75,14 +76,14 @@ class Turns:
         seconds = job.unit_seconds
         if (oldest := next(iter(job.charges.values()), None)) is not None:
             seconds = max(seconds, now - oldest.begun_at)
-        job.charges[unit] = _Charge(account, unit.cores, seconds, now)
+        job.charges[unit] = _Charge(account, unit.cores, unit.priced_cores, seconds, now)
         # Neither an idle account nor an idle job accumulates a claim to worker time.
         begun_seconds = max(self._virtual_seconds, account.spent_seconds)
         if is_in_turn:
             self._virtual_seconds = begun_seconds
         account.job_seconds = max(account.job_seconds, job.spent_seconds)
-        account.spent_seconds = begun_seconds + unit.cores * seconds
-        job.spent_seconds = account.job_seconds + unit.cores * seconds
+        account.spent_seconds = begun_seconds + unit.priced_cores * seconds
+        job.spent_seconds = account.job_seconds + unit.priced_cores * seconds
         account.cores += unit.cores
         job.cores += unit.cores
 
@@ -92,7 +93,7 @@ class Turns:
         charge = job.charges.pop(unit)
         job.unit_seconds = seconds or job.unit_seconds
         for payer in (charge.account, job):
-            payer.spent_seconds += charge.cores * (seconds - charge.seconds)
+            payer.spent_seconds += charge.priced_cores * (seconds - charge.seconds)
             payer.cores -= charge.cores
 
     def _account(self, assignment: Assignment) -> _Account:

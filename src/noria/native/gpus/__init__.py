@@ -1,0 +1,1 @@
+"""GPUs for native calls. See `docs/reference/operate/gpus.md`."""

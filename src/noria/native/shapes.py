@@ -1,0 +1,52 @@
+"""Whether one of a miner's machines can run a call. Miners and clients apply the same rules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from noria.market.messages import NativeOffer, Shape
+from noria.native.calls import Call
+
+
+def shapes_of(offer: NativeOffer) -> Sequence[Shape]:
+    """Return the kinds of machine behind an offer."""
+    return offer.shapes or (Shape(offer.cores, offer.memory_bytes),)
+
+
+def shape_lack(shapes: Sequence[Shape], call: Call) -> str:
+    """Say what the closest machine lacks for a call; empty if one has everything."""
+    largest_first = sorted(shapes, key=lambda shape: (len(shape.gpus), shape.cores), reverse=True)
+    return ", ".join(
+        min((_lacks(shape, call) for shape in largest_first), key=len, default=["has no machine"])
+    )
+
+
+def price_lack(gpu_cores: int, call: Call) -> str:
+    """Say why a miner with this price for a GPU refuses a call; empty if it does not."""
+    if call.gpus and call.gpu_cores < gpu_cores:
+        return f"asks the price of {gpu_cores} cores for a GPU, not {call.gpu_cores} (raise gpu_price)"
+    return ""
+
+
+def usable_gpus(offer: NativeOffer, call: Call) -> int:
+    """Return at most how many of a miner's GPUs are large enough for a call."""
+    return offer.gpus - sum(size < call.gpu_memory_bytes for shape in offer.shapes for size in shape.gpus)
+
+
+def _lacks(shape: Shape, call: Call) -> list[str]:
+    found = []
+    if call.cores > shape.cores:
+        found.append(f"has {shape.cores} of {call.cores} cores")
+    if call.memory_bytes > shape.memory_bytes:
+        found.append(_too_little(shape.memory_bytes, call.memory_bytes, "memory"))
+    if call.gpus > len(shape.gpus):
+        found.append(f"has {len(shape.gpus)} of {call.gpus} GPUs (its owner offers them with --gpus)")
+    elif call.gpus and (size := sorted(shape.gpus)[-call.gpus]) < call.gpu_memory_bytes:
+        found.append(_too_little(size, call.gpu_memory_bytes, "GPU memory"))
+    if 0 < shape.seconds < call.seconds:
+        found.append(f"allows a time limit of {shape.seconds:,} s, not {call.seconds:,} s")
+    return found
+
+
+def _too_little(offered: int, needed: int, name: str) -> str:
+    return f"has {offered >> 20:,} of {-(-needed >> 20):,} MiB of {name}"
