@@ -13,7 +13,6 @@
 
 from __future__ import annotations
 
-import os
 import warnings
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -40,6 +39,7 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.status import JobView
 from noria.market.requester.units import make_part
 from noria.primitives.errors import InvalidOption
+from noria.primitives.machine.limits import total_cores
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder
@@ -216,7 +216,7 @@ class ProgramExecutor:
         if source is None:
             raise ValueError("an estimate needs the program on this machine: name the module's file")
         limit = self._job_thread.settings.fuel_limit or FUEL_LIMIT_LONG
-        workers = len(os.sched_getaffinity(0))
+        workers = total_cores()
         sample = list(sample)
         with WorkerPool(workers, cache=compiled_folder()) as pool:
             files = self._files.program()

@@ -12,6 +12,8 @@ from noria.hosting.gateway.settings import GatewaySettings, InvalidGatewaySettin
 from noria.node.errors import InvalidSetting
 from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
+from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
+from noria.primitives.machine.share import Share, check_share
 
 PORT_MAX: Final = 65_535
 WORKERS_MAX: Final = 1_024
@@ -80,6 +82,10 @@ class NodeConfig:
         Whether a miner that accepts jobs also serves on the court's juries.
     job_workers
         Number of processes that run the units of jobs, at most 1,024. 0 means one per core.
+    job_memory_mb
+        Memory for jobs, in MiB. It allows one core per GiB. 0 gives native calls and models 75 % of all.
+    hours, when_idle
+        The local times at which the miner starts units, and whether it also waits until the machine is idle.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
     models
@@ -202,6 +208,9 @@ class NodeConfig:
     agents_host: str | None = None
     agents_only: bool = False
     batch: Path | None = None
+    job_memory_mb: int = 0
+    hours: str = ALWAYS
+    when_idle: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -256,6 +265,7 @@ class NodeConfig:
                 raise InvalidSetting("oracle", "needs a miner with miner_account_keystore and mine_jobs")
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         self._check_native()
+        self._check_sharing()
         check_agents(self.agents, self.agents_host, self.agents_only, self.batch)
         if self.agents is not None and not self.takes_jobs:
             raise InvalidSetting("agents", "needs a miner with miner_account_keystore and mine_jobs")
@@ -268,6 +278,19 @@ class NodeConfig:
             except InvalidAmount as error:
                 raise InvalidSetting("unbonded_ask", str(error)) from None
 
+    def _check_sharing(self) -> None:
+        if self.job_memory_mb:
+            _within("job_memory_mb", self.job_memory_mb, 1 << 10, 1 << 30)
+        given = {
+            "job_memory_mb": self.job_memory_mb,
+            "hours": self.hours != ALWAYS,
+            "when_idle": self.when_idle,
+        }
+        for name, value in given.items():
+            if value and not self.takes_jobs:
+                raise InvalidSetting(name, "needs a miner with miner_account_keystore and mine_jobs")
+        check_rest(self.hours, self.when_idle, self.agents)
+
     def _check_native(self) -> None:
         if self.native and not self.takes_jobs:
             raise InvalidSetting("native", "needs a miner with miner_account_keystore and mine_jobs")
@@ -279,6 +302,10 @@ class NodeConfig:
                     raise InvalidSetting(name, f"{path!r:.80} is not an absolute path")
         if self.native_storage_mb is not None:
             _within("native_storage_mb", self.native_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
+
+    def share(self) -> Share:
+        """Return the part of this machine that jobs get, or raise `BadArgument`."""
+        return check_share(self.job_memory_mb << 20 or None, self.hours, self.when_idle)
 
     def gateway_settings(self) -> GatewaySettings:
         """Return how the gateway treats its visitors, or raise `InvalidSetting`."""
@@ -309,6 +336,20 @@ def check_start(checkpoint: str | None, *, replays: bool) -> None:
         parse_checkpoint(checkpoint)
     except LightError as error:
         raise InvalidSetting("checkpoint", str(error)) from None
+
+
+def check_rest(hours: str, when_idle: bool, agents: int | None) -> None:
+    """Raise `InvalidSetting` if the hours are malformed, or a miner with agents would rest."""
+    if agents is not None and (when_idle or hours != ALWAYS):
+        raise InvalidSetting(
+            "when_idle" if when_idle else "hours",
+            "would stop all of this miner's agents: give it to each agent",
+        )
+    if hours != ALWAYS:
+        try:
+            parse_hours(hours)
+        except InvalidHours as error:
+            raise InvalidSetting("hours", str(error)) from None
 
 
 def check_agents(

@@ -10,6 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
+from noria.node.services.market_metrics import market_metrics
 from noria.node.sync.progress import sync_progress
 
 if TYPE_CHECKING:
@@ -21,14 +22,16 @@ PREFIX: Final = "noria_"
 class NodeCollector(Collector):
     """Reads metrics from the node's services on each scrape. It keeps no counters of its own."""
 
-    def __init__(self, node: FullNode) -> None:
+    def __init__(self, node: FullNode, market: Iterable[Metric] = ()) -> None:
         self._node = node
+        self._market = market
 
     def collect(self) -> Iterable[Metric]:
         """Yield the current value of every metric."""
         yield from self._chain()
         yield from self._peers()
         yield from self._miner()
+        yield from self._market
 
     def _chain(self) -> Iterator[Metric]:
         chain = self._node.chain
@@ -87,10 +90,11 @@ class NodeCollector(Collector):
             yield CounterMetricFamily(PREFIX + name, text, value=value)
 
 
-def render(node: FullNode) -> tuple[str, bytes]:
+async def render(node: FullNode) -> tuple[str, bytes]:
     """Return the content type and the text of all node and process metrics."""
+    market = [] if node.market is None else await market_metrics(node.market, None)
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(node))
+    registry.register(NodeCollector(node, market))
     ProcessCollector(registry=registry)
     return CONTENT_TYPE_LATEST, generate_latest(registry)
 

@@ -97,6 +97,7 @@ class NodeView:
             "oracle": oracle,
             "jury": None if node.jury is None else node.jury.status(),
             "paused": paused,
+            "resting": node.market.pause.rest if node.market and node.market.pause else None,
             "gateway": node.gateway_url,
             "finalityLagEpochs": lag,
             "finalityStalled": self._is_stalled(),
@@ -393,11 +394,11 @@ class NodeView:
             "uptimeSeconds": round(time.time() - node.started_seconds, 1),
         }
 
-    def metrics(self) -> tuple[str, bytes]:
+    async def metrics(self) -> tuple[str, bytes]:
         """Return the metrics: their content type and text."""
         from noria.node.metrics import render
 
-        return render(self._node)
+        return await render(self._node)
 
 
 def _checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.cli.mining.sharing import SharingOptions
 from noria.client.providers.light.folder import write_folder
 from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
@@ -15,6 +16,7 @@ from noria.operate.miner.network import find_target
 from noria.operate.miner.node import LOCAL_LISTEN, MinerNode, node_config
 from noria.operate.miner.options import MiningOptions
 from tests.cli.command import assert_one_line_error, noria_here
+from tests.primitives.machine.test_availability import logind  # noqa: F401
 
 LOOPBACK = "/ip4/127.0.0.1/tcp/30401/p2p/12D3KooWA"
 ELSEWHERE = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooWB"
@@ -78,3 +80,33 @@ def test_network_takes_a_folder_or_the_saved_name(flag, chain, published, capsys
 def test_a_wrong_chain_creates_nothing(arguments, words, published, capsys):
     assert_one_line_error(noria_here(capsys, "mine", "--dir", "new", "--chain", *arguments), 2, words)
     assert not Path("new").exists()
+
+
+def test_the_options_for_sharing_reach_the_node(published, capsys, monkeypatch, logind):  # noqa: F811
+    started = []
+    monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config.share()))
+    words = ("--memory", "2GiB", "--hours", "Mon 0-1", "--when-idle")
+    assert noria_here(capsys, "mine", "--network", "lab", *words).returncode == 0
+    [share] = started
+    assert (share.memory_bytes, share.cores(8), share.cores(1)) == (2 << 30, 2, 1)
+    assert share.availability.hours.minutes == set(range(60))
+    assert share.availability.when_idle
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        (["--memory", "512MiB"], "at least 1 GiB"),
+        (["--memory", "900TiB"], "that this process may use"),
+        (["--hours", "nights"], "--hours: 'nights' is not a period"),
+        (["--hours", "18-8", "--agents", "0"], "give it to each agent"),
+    ],
+)
+def test_a_share_that_cannot_work_is_refused(arguments, words, published, capsys):
+    assert_one_line_error(noria_here(capsys, "mine", "--network", "lab", *arguments), 2, words)
+
+
+def test_a_member_keeps_each_option_for_sharing_until_it_gets_another_value():
+    saved = SharingOptions(memory="1GiB", hours="18-8").settings()
+    assert SharingOptions().settings(saved) == {"job_memory_mb": 1024, "hours": "18-8"}
+    assert SharingOptions(memory="auto").settings(saved) == {"job_memory_mb": 0, "hours": "18-8"}

@@ -16,6 +16,7 @@ from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.mining.sharing import SharingOptions
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.node_options import (
@@ -77,6 +78,7 @@ class TermOptions:
     oracle: OracleOptions
     native: NativeOptions
     fleet: FleetOptions
+    sharing: SharingOptions
     no_bond: Annotated[
         bool,
         typer.Option(
@@ -97,6 +99,7 @@ class TermOptions:
             no_bond=self.no_bond,
             oracle=self.oracle.settings(),
             native=self.native.settings(folder),
+            sharing=self.sharing.settings(),
             fleet=self.fleet.settings(),
         )
         check_enclave_options(
@@ -239,3 +242,8 @@ def _print_banner(
     reporter.report(
         "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap)
     )
+    if target.skipped is not None:
+        reporter.warn(
+            f"{home.path} belongs to another network than the one in {target.skipped}. If its own was "
+            "deleted, start a new miner with another --dir"
+        )

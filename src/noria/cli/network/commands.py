@@ -11,6 +11,7 @@ from noria.cli.mining.enclave import notify_if_simulated
 from noria.cli.mining.fleet import FleetOptions, NoAgentsOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network import members
 from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
 from noria.cli.network.group import commands as group
@@ -89,6 +90,7 @@ def up(
     oracle: OracleOptions,
     reporter_program: ReporterProgramOption = None,
     native: NativeOptions,
+    sharing: SharingOptions,
     fleet: FleetOptions,
     no_agents: NoAgentsOption = False,
     hosting: Annotated[
@@ -137,7 +139,8 @@ def up(
 
         process.change_reporter_programs(folder, programs, report)
         member = process.change_native(folder, member, native.settings(folder, member.native), report)
-        member = process.change_fleet(folder, member, fleet.settings(member.fleet, is_off=no_agents), report)
+        agents = fleet.settings(member.fleet, is_off=no_agents)
+        member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
@@ -150,7 +153,7 @@ def up(
         hosting=hosting,
         programs=programs,
         fleet=fleet.settings(saved_fleet(folder), is_off=no_agents),
-        settings=reporting | native.settings(folder),
+        settings=reporting | native.settings(folder) | sharing.settings(),
     )
     return announce(start_network(folder, options, report, until, wait_seconds), folder)
 

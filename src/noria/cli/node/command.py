@@ -14,6 +14,7 @@ from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.jury import JuryOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network.output import printer
 from noria.cli.node.gateway import GatewayOptions
 from noria.cli.shared.command import command
@@ -120,6 +121,7 @@ def node(
     oracle: OracleOptions,
     native: NativeOptions,
     fleet: FleetOptions,
+    sharing: SharingOptions,
     gateway: GatewayOptions,
     unbonded_ask: Annotated[
         str | None,
@@ -163,7 +165,7 @@ def node(
     given = {name: value for name, value in locals().items() if name not in ("config", "relay", "native")}
     # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
     given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
-    given |= asdict(given.pop("fleet"))
+    given |= asdict(given.pop("fleet")) | given.pop("sharing").settings()
     settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
     from noria.operate.servers.full_node import serve
 

@@ -73,6 +73,8 @@ class AssignmentTable:
         if self._pause is not None:
             self._pause.on_begin, self_check = self._on_pause, SelfCheck(context.pool, self._pause)
         self.scheduler = UnitScheduler(context, self.release, self_check)
+        if self._pause is not None:
+            self._pause.on_rest = self.scheduler.fill
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}

@@ -1,6 +1,7 @@
 """Keeps a miner that may be faulty from signing further results, until its operator confirms.
 
-The pause is a file in the node's folder. It survives a restart, and no RPC caller can end it.
+The pause is a file in the node's folder. It survives a restart, and no RPC caller can end it. A *rest*
+is the mild form for a shared machine: it only holds back queued units, and ends by itself.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Final
 import structlog
 
 from noria.bindings.court.values import Answer
+from noria.primitives.machine.availability import Availability
 
 PAUSE_FILE: Final = "paused"
 CONVICTIONS_FOLDER: Final = "convictions"
@@ -38,6 +40,10 @@ class Pause:
     ----------
     on_begin
         Called whenever a cause for the pause arises.
+    rest
+        Until when the miner starts no units, in words for its requesters; None if it starts them.
+    on_rest
+        Called whenever `rest` is set.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -46,6 +52,8 @@ class Pause:
         self._reason = ""
         self._is_stored = True
         self.on_begin: Callable[[], None] = lambda: None
+        self.rest: str | None = None
+        self.on_rest: Callable[[], None] = lambda: None
         try:
             with self._file.open("rb") as file:
                 text = file.read(REASON_BYTES_MAX).decode(errors="replace").strip()
@@ -81,6 +89,18 @@ class Pause:
         _log.error("miner_paused", reason=reason, advice=ADVICE)
         self._reason, self._is_stored = reason, _store(self._file, reason)
         self.on_begin()
+
+    def set_rest(self, until: str) -> None:
+        """Apply an answer of `Availability.rest`."""
+        self.rest = f"this miner rests {until}" if until else None
+        self.on_rest()
+
+    async def follow(self, availability: Availability, until: str) -> None:
+        """Rest whenever the machine is unavailable, until cancelled. `until` is the latest answer."""
+        while True:
+            _log.info("miner_rests" if until else "miner_works", reason=until)
+            until = await availability.change(until)
+            self.set_rest(until)
 
     def convict(self, job: int, k: int, reason: str) -> None:
         """Pause the miner and end an assignment for good."""

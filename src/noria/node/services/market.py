@@ -40,8 +40,6 @@ from noria.node.storage.bls_keystore import read_password_file
 from noria.primitives.addresses import parse_address
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
-from noria.primitives.machine.limits import total_cores, total_memory_bytes
-from noria.primitives.machine.priority import job_niceness
 from noria.primitives.types import Address, Hash32
 from noria.work.units.ids import ProgramId
 from noria.work.units.receipts import WeightRules
@@ -53,8 +51,6 @@ if TYPE_CHECKING:
 SECRET_TAG: Final = b"noria/nonces/1"
 MARGIN_EPOCHS: Final = 4
 """Epochs to keep a batch beyond the credit window, because draws use older snapshots."""
-MODEL_MEMORY_SHARE: Final = 0.75
-"""The share of the machine's memory for prompt caches, and the weights and contexts of running units."""
 
 _log = structlog.get_logger(__name__)
 
@@ -122,19 +118,29 @@ async def start_market(
         program_bytes_max=rules.parameters.program_bytes_max,
     )
     stack.callback(uploads.close)
-    workers = config.job_workers or total_cores()
-    pool = await asyncio.to_thread(WorkerPool, workers, cache=node.cache, niceness=job_niceness())
+    share = config.share()
+    workers = share.cores(config.job_workers)
+    if workers < config.job_workers:
+        node.progress(
+            f"--memory allows one core per GiB, so jobs get {workers} of {config.job_workers} cores"
+        )
+    pool = await asyncio.to_thread(WorkerPool, workers, cache=node.cache, niceness=share.niceness)
     stack.push_async_callback(asyncio.to_thread, pool.close, cancel_queued=True, stop_running=True)
     signing = ReceiptSigner(
         rules.genesis_root, key, blake3(SECRET_TAG + key.secret), partial(job_weight_rules, chain.execution)
     )
     models = OfferedModels(
         ModelStore(config.models),
-        int(MODEL_MEMORY_SHARE * total_memory_bytes()),
+        share.memory_bytes,
         node.transport if config.install_models else None,
         workers=workers,
     )
     stack.push_async_callback(models.close)
+    pause = Pause(folder.path)
+    if share.availability.is_limited:
+        until = await share.availability.rest()
+        pause.set_rest(until)
+        node.spawn_signer("rest", pause.follow(share.availability, until))
     native = None
     if config.native:
         from noria.node.services.native import start_native
@@ -155,7 +161,7 @@ async def start_market(
         commit_seconds=interval_seconds(rules.parameters.epoch_slots * rules.parameters.slot_seconds),
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
-        pause=Pause(folder.path),
+        pause=pause,
         native=native,
         gets_logs=partial(gets_logs, node),
     )

@@ -8,7 +8,7 @@ import time
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -21,15 +21,11 @@ from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
 from noria.native.packages import Packages
 from noria.primitives.addresses import parse_address
-from noria.primitives.machine.limits import total_memory_bytes
 from noria.primitives.machine.priority import job_niceness
 from noria.work.blobs.errors import BlobStoreError
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
-
-MEMORY_SHARE: Final = 0.75
-"""The share of the machine's memory that running calls may reserve."""
 
 _log = structlog.get_logger(__name__)
 
@@ -65,7 +61,7 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
     settings = MachineSettings(
         folder=folder / "machine",
         cores=cores,
-        memory_bytes=int(MEMORY_SHARE * total_memory_bytes()),
+        memory_bytes=config.share().memory_bytes,
         storage_bytes=part,
         paths=tuple(map(Path, config.native_paths)),
         pythons=tuple(map(Path, config.native_pythons)),

@@ -10,6 +10,7 @@ from noria.client.providers import saved_network
 from noria.client.providers.light.folder import read_peers
 from noria.client.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
 from noria.execution.spec.chain_spec import ChainSpec
+from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.market.sponsorship import Sponsor
 from noria.node.devnet.layout import has_network, load_network
 from noria.operate.miner.folder import MineFolder
@@ -33,6 +34,8 @@ class NetworkTarget:
         Folder of the network if it is local.
     fund, sponsors
         What pays the bond of a group's member: the fund of release 0.2, or the issuer of its invitation.
+    skipped
+        The folder of a local network that was passed over, because the miner belongs to another local one.
     """
 
     spec: Path | None
@@ -41,6 +44,7 @@ class NetworkTarget:
     local: Path | None
     fund: PrivateKey | None = None
     sponsors: tuple[Sponsor, ...] = ()
+    skipped: Path | None = None
 
 
 def host_and_port(multiaddress: str) -> str:
@@ -94,14 +98,18 @@ def find_target(
         chain = ChainSpec.load(spec, is_stored=known is not None)
         _require_same(folder, known, chain, spec)
         return NetworkTarget(spec, chain, tuple(bootstrap or folder.settings().bootstrap), None)
+    skipped = None
     if not bootstrap and (local := network or _find_local_folder()):
         found = _local(local)
         if network is not None:
             _require_same(folder, known, found.chain, network)
         if known is None or known.is_same_chain(found.chain):
             return found
+        if known.extra_data in LOCAL_KINDS:
+            skipped = found.local
     if known is not None:
-        return NetworkTarget(None, known, tuple(bootstrap or folder.settings().bootstrap), None)
+        peers = tuple(bootstrap or folder.settings().bootstrap)
+        return NetworkTarget(None, known, peers, None, skipped=skipped)
     if bootstrap:
         raise BadArgument("--spec is missing: a new miner needs the chain specification")
     raise OperationError(

@@ -211,6 +211,7 @@ def node_config(
             unbonded_ask=None if options.ask is None else f"{options.ask} wei",
             log_level=log_level,
             **extras,
+            **options.sharing,
         )
     except InvalidSetting as error:
         raise BadArgument(error.for_flag()) from None

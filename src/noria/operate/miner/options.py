@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
+
+from noria.primitives.machine.limits import total_cores
 
 CAPACITY_MAX: Final = 2**96 - 1
 """Highest capacity, in fuel per epoch. The registry stores the sum of all capacities in 96 bits."""
@@ -34,8 +35,8 @@ class MiningOptions:
         The settings of `NodeConfig` that begin with ``oracle``.
     native
         The settings of `NodeConfig` that begin with ``native``.
-    fleet
-        The settings of `NodeConfig` for agents.
+    fleet, sharing
+        The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
     """
 
     ask: int | None = None
@@ -49,8 +50,9 @@ class MiningOptions:
     oracle: Mapping[str, Any] = field(default_factory=dict, repr=False)
     native: Mapping[str, Any] = field(default_factory=dict)
     fleet: Mapping[str, Any] = field(default_factory=dict)
+    sharing: Mapping[str, Any] = field(default_factory=dict)
 
 
 def usable_cores(wanted: int) -> int:
     """Return the number of units to run in parallel. 0 leaves one core to the node and uses the others."""
-    return wanted or max(1, len(os.sched_getaffinity(0)) - 1)
+    return wanted or max(1, total_cores() - 1)

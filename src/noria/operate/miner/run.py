@@ -72,7 +72,7 @@ class MiningRun:
             for event, text, values in changes(before, after, has_bond=self._onboarding.has_bond):
                 self._reporter.report(event, text, **values)
             before = after
-            court.report(jury.status() if jury else None, pause.notice if pause else None)
+            court.report(jury.status() if jury else None, pause.notice or pause.rest if pause else None)
             await self._onboarding.change_terms()
             route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._onboarding.report_enclave()

@@ -130,7 +130,7 @@ class RpcApp:
             await _respond(send, 200 if healthy else 503, msgspec.json.encode(report))
             return True
         if scope["path"] == "/metrics":
-            kind, text = view.metrics()
+            kind, text = await view.metrics()
             await _respond(send, 200, text, content_type=kind.encode())
             return True
         return False

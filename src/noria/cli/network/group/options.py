@@ -12,6 +12,7 @@ from noria.cli.mining.enclave import EnclaveOptions
 from noria.cli.mining.hosting import HostingOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
+from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network.output import printer
 from noria.cli.shared.node_options import RelayOption
 from noria.operate.miner.folder import group_folder
@@ -80,6 +81,7 @@ class MemberOptions:
     enclave: EnclaveOptions
     oracle: OracleOptions
     native: NativeOptions
+    sharing: SharingOptions
     hosting: HostingOption = None
     service: Annotated[
         bool | None,
@@ -105,6 +107,7 @@ class MemberOptions:
             hosting=self.hosting,
             oracle=self.oracle.settings() or None,
             native=self.native.settings(self.folder or group_folder(), member.native),
+            sharing=self.sharing.settings(member.sharing),
             **asdict(self.enclave),
             **others,
         )

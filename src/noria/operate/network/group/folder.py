@@ -78,8 +78,8 @@ class Member(msgspec.Struct, frozen=True):
         Whether the machine that invited this one called the group native.
     hosting
         Whether this machine's owner lets it host web applications.
-    fleet
-        The settings of `NodeConfig` for agents.
+    fleet, sharing
+        The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
     """
 
     name: str
@@ -106,6 +106,7 @@ class Member(msgspec.Struct, frozen=True):
     has_native_peers: bool = False
     hosting: bool = False
     fleet: dict[str, Any] = {}
+    sharing: dict[str, Any] = {}
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

@@ -133,6 +133,7 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
         oracle=member.oracle,
         native=member.native,
         fleet=member.fleet,
+        sharing=member.sharing,
     )
     listening = [f"/ip4/{member.host}/tcp/{member.port}"]
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")

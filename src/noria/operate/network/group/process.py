@@ -34,6 +34,7 @@ from noria.operate.network.group.folder import (
     save_member,
 )
 from noria.operate.network.group.service import Autostart
+from noria.operate.network.group.settings import check_sharing
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
 from noria.operate.network.reporter_programs import with_programs
 from noria.operate.reports import Progress, Report
@@ -133,17 +134,21 @@ def change_native(folder: Path, member: Member, native: dict[str, Any], report: 
     return member
 
 
-def change_fleet(folder: Path, member: Member, fleet: dict[str, Any], report: Report) -> Member:
-    """Store a member's settings for agents, and stop its node if they differ from the saved ones."""
-    if fleet == member.fleet:
+def change_machines(
+    folder: Path, member: Member, fleet: dict[str, Any], sharing: dict[str, Any], report: Report
+) -> Member:
+    """Store a member's settings for agents and for sharing, and stop its node if they are new."""
+    changed = replace(member, fleet=fleet, sharing=sharing)
+    if changed == member:
         return member
+    check_sharing(changed)
     if fleet and not member.bond:
         raise OperationError("--agents needs a bonded miner: repeat `noria network join` with --bond")
     if fleet.get("agents") in (member.port, member.rpc_port):
         raise OperationError(f"--agents {fleet['agents']} is another port of this node: choose a free one")
     stop_for_restart(folder, report)
-    save_member(folder, member := replace(member, fleet=fleet))
-    return member
+    save_member(folder, changed)
+    return changed
 
 
 def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, report: Report) -> None:

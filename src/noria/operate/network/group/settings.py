@@ -9,12 +9,15 @@ from msgspec.structs import replace
 
 from noria.enclave.machine import plan_launch
 from noria.enclave.notices import PPID_NOTICE
+from noria.node.config import check_rest
+from noria.node.errors import InvalidSetting
 from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
 from noria.operate.miner.options import usable_cores
 from noria.operate.miner.settings import check_enclave_options, relay_settings
 from noria.operate.network.group.folder import Member
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
+from noria.primitives.machine.hours import ALWAYS
 
 
 def with_options(member: Member, report: Report, **options: object) -> Member:
@@ -40,8 +43,18 @@ def with_options(member: Member, report: Report, **options: object) -> Member:
     if member.hosting and not member.bond:
         raise BadArgument("--hosting needs a bonded miner: pass --bond or --no-hosting")
     relay_settings(member.relay)
+    check_sharing(member)
     _check_enclave(member, report)
     return member
+
+
+def check_sharing(member: Member) -> None:
+    """Raise `BadArgument` if a member's hours or idleness contradict its agents."""
+    sharing = member.sharing
+    try:
+        check_rest(sharing.get("hours", ALWAYS), sharing.get("when_idle", False), member.fleet.get("agents"))
+    except InvalidSetting as error:
+        raise BadArgument(error.for_flag()) from None
 
 
 def _check_enclave(member: Member, report: Report) -> None:

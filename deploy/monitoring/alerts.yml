@@ -1,0 +1,67 @@
+# Prometheus rules for Noria's nodes. See docs/reference/operate/metrics.md.
+groups:
+  - name: noria
+    rules:
+      - alert: NoriaDown
+        expr: up{job="noria"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Start the node. A miner that is away misses its votes."
+      - alert: NoriaLostItsPeers
+        expr: noria_peers == 0 and max_over_time(noria_peers[1d]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost all its peers"
+          description: "Check the network and the firewall, and run `noria doctor`."
+      - alert: NoriaBehind
+        expr: noria_syncing == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is behind its peers"
+          description: "Read /health, and check the load and the disk."
+      - alert: NoriaFinalityStalled
+        expr: noria_epoch - noria_finalised_epoch > 4 and noria_syncing == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees no new final block"
+          description: "Start or reconnect the miners that are away."
+      - alert: NoriaClockDiffers
+        expr: abs(noria_clock_ahead_seconds) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a clock that differs from its peers"
+          description: "Synchronise the clock, or votes and blocks arrive late."
+      - alert: NoriaMinerNotVoting
+        expr: increase(noria_miner_votes_total[2h]) == 0 and noria_miner_votes_total > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has not voted for two hours"
+          description: "Run `noria miner status`."
+      - alert: NoriaMinerPaused
+        expr: noria_miner_paused{cause="fault"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has paused after a wrong result"
+          description: "Test the memory, and then run `noria miner resume`."
+      - alert: NoriaJournalUnusable
+        expr: noria_miner_paused{cause="journal"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its journal"
+          description: "/health names the file and the remedy."
+      - alert: NoriaWorkWithoutCores
+        expr: noria_miner_cores_wanted > 0 and noria_miner_cores == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has work but no agent"
+          description: "Run `noria miner status`, and check the agents or the batch system."

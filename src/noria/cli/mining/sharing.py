@@ -1,0 +1,53 @@
+"""The options with which a machine's owner keeps memory and time for other uses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Annotated, Any, Final
+
+import typer
+
+from noria.cli.shared.quantities import parse_memory
+from noria.primitives.machine.availability import is_idle
+from noria.primitives.machine.share import check_share
+
+_option: Final = partial(typer.Option, rich_help_panel="Sharing the machine")
+HoursOption = Annotated[
+    str | None,
+    _option(
+        metavar="PERIODS",
+        help="Work only at these local times, such as '18:00-08:00, Sat-Sun 0-24'.",
+        show_default="always",
+    ),
+]
+WhenIdleOption = Annotated[
+    bool | None,
+    _option(
+        "--when-idle/--no-when-idle", help="Work only while nobody uses this machine.", show_default="no"
+    ),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class SharingOptions:
+    """The options that give ``job_memory_mb``, ``hours`` and ``when_idle`` of a node's settings."""
+
+    memory: Annotated[
+        str | None, _option(metavar="SIZE", help="Memory for jobs, such as 16GiB.", show_default="auto")
+    ] = None
+    hours: HoursOption = None
+    when_idle: WhenIdleOption = None
+
+    def settings(self, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """Return the `saved` settings with these options, or raise `BadArgument` or `IdleUnknown`."""
+        given: dict[str, Any] = {"hours": self.hours, "when_idle": self.when_idle}
+        memory_bytes = None if self.memory in (None, "auto") else parse_memory(str(self.memory))
+        if self.memory is not None:
+            given["job_memory_mb"] = (memory_bytes or 0) >> 20
+        # A node that starts in the background could only log a problem.
+        check_share(memory_bytes, self.hours, bool(self.when_idle))
+        if self.when_idle:
+            is_idle()
+        return {**(saved or {})} | {name: value for name, value in given.items() if value is not None}
