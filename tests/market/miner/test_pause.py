@@ -74,3 +74,22 @@ def test_a_pause_holds_although_its_file_is_unwritable_or_empty(tmp_path):
     assert pause.notice.endswith("restart the node")
     (tmp_path / PAUSE_FILE).touch()
     assert "paused" in Pause(tmp_path).refusal(1, 0)
+
+
+async def test_a_resting_miner_keeps_its_queue_and_sends_only_drawn_jobs_away(miner, echo):
+    first = await working(miner, echo)
+    miner.service.pause.set_rest("until Monday")
+    assert await first.order(first.unit(1, b"later"), voucher=ENOUGH) == []
+    await first.collect()
+    assert (first.last.queued, first.last.note) == (1, "this miner rests until Monday")
+    assert miner.service.pause.notice is None
+
+    miner.chain.open(2, program=echo, directed=False)
+    assert await declined(Requester(miner, echo, job=2).hello()) == "not-mining"
+    miner.chain.open(3, program=echo, directed=True)
+    await Requester(miner, echo, job=3).hello()
+
+    miner.service.pause.set_rest("")
+    assert miner.service.status().queued == 0
+    await first.collect_all(1)
+    assert first.failures == {}

@@ -268,6 +268,9 @@ class WorkRequestHandler:
                 admission.check_running(job, int(self._clock()))
                 if refusal := self._assignments.refusal(hello.job, hello.k):
                     raise Declined("not-mining", refusal)
+                # A job that names its miners cannot draw another, so its units wait.
+                if not job.directed and (rest := self._assignments.scheduler.rest):
+                    raise Declined("not-mining", rest)
                 active = await self._assignments.admit(Hash32(hello.program), job, on_chain)
             elif job.state is JobState.ENDED or active.settler.finished:
                 raise Declined("closed", f"job {hello.job} is over")
@@ -466,6 +469,8 @@ class WorkRequestHandler:
             return ""
         if assignment.running:
             return self._assignments.scheduler.note(assignment)
+        if assignment.queued and (rest := self._assignments.scheduler.rest):
+            return rest
         host = self._assignments.scheduler.native
         if assignment.queued and host is not None:
             if assignment.is_native and not host.has_storage(assignment.job.requester):

@@ -102,6 +102,7 @@ class UnitScheduler:
         workers = context.workers if cluster is None else cluster.workers
         enclave = context.enclave
         self._uploads = context.uploads
+        self._pause = context.pause
         self._on_unit_done = on_unit_done
         self._self_check = self_check
         self._batch_cores = context.batch_cores
@@ -151,6 +152,11 @@ class UnitScheduler:
     def queued(self) -> int:
         """Number of units that wait for the pool."""
         return sum(assignment.queued for assignment in self._assignments.values())
+
+    @property
+    def rest(self) -> str | None:
+        """Why no unit starts on this shared machine at present, or None."""
+        return None if self._pause is None else self._pause.rest
 
     def add(self, assignment: Assignment) -> None:
         """Start scheduling an assignment."""
@@ -205,7 +211,7 @@ class UnitScheduler:
         if unit.native is not None and unit.native.is_known:
             return True
         quota = self.cores_per_member
-        if quota and self._turns.account_cores(assignment) + unit.cores > quota:
+        if self.rest or (quota and self._turns.account_cores(assignment) + unit.cores > quota):
             return False
         if unit.native is not None:
             return self.native is not None and self.native.has_storage(assignment.job.requester)
@@ -328,7 +334,7 @@ class UnitScheduler:
         waiting = [each for each in self._assignments.values() if each.queued]
         if waiting != [assignment] or self._lane(assignment) is not self._ordinary or self.model(assignment):
             return
-        if self.cores_per_member or (self.native is not None and self.native.load):
+        if self.rest or self.cores_per_member or (self.native is not None and self.native.load):
             return
         most = min(
             self.workers * BURST_UNITS, self._uploads.free_bytes(assignment.record.id) // OUTPUT_BYTES_MAX

@@ -76,7 +76,7 @@ def _wanted(assignment: Assignment) -> int:
     """Return the cores that an assignment could use. More would not help one that waits for payment."""
     stages = (UnitStage.RUNNING, UnitStage.QUEUED) if assignment.may_begin() else (UnitStage.RUNNING,)
     units = (unit for unit in assignment.units.values() if unit.state in stages)
-    return sum(1 if unit.native is None else unit.native.cores for unit in units)
+    return sum(unit.cores for unit in units)
 
 
 def _pauses(market: MinerService) -> Metric:
