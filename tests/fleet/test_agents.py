@@ -3,6 +3,7 @@
 import asyncio
 import random
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -12,11 +13,14 @@ from noria.fleet.messages import SANDBOX, File, Offer, ProgramRefused, UnitResul
 from noria.fleet.miner import service
 from noria.market.miner.model_offers import OfferedModel
 from noria.network.transport import Transport
+from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable
+from noria.work.functions import capture
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
-from noria.work.workers import InvalidProgram, MachineFailure, PoolClosed
+from noria.work.workers import InvalidProgram, MachineFailure, PoolClosed, ProgramSource
+from tests.client.runtime import python_runtime
 from tests.fleet.harness import cluster, result_of, until
 from tests.work.files.folders import source_of
 from tests.work.model_modules import BEST, STEPS, TOKENS, steps, with_blobs
@@ -92,6 +96,21 @@ async def test_a_folder_travels_once_and_only_the_miner_can_call_a_chunk_lost(mi
     with pytest.raises(ChunkUnavailable):
         await result_of(miner.submit(place(tmp_path, DRAW), folder=other))
     assert miner.pool.workers == 1
+
+
+def shout():
+    Path("loud").write_bytes(Path("data").read_bytes().upper())
+
+
+@pytest.mark.long
+async def test_a_python_function_reads_and_writes_its_folder(miner, tmp_path):
+    runtime = python_runtime()
+    program = ProgramSource(runtime.program_id, runtime.path)
+    content = random.Random(3).randbytes(300_000)
+    folder = source_of(tmp_path / "a", {"data": content})
+    await miner.add_agent()
+    outcome = await same_as_here(miner, program, capture(shout).call([]).archive, folder=folder)
+    assert split_output(outcome.output)[1] == {"loud": content.upper()}
 
 
 async def test_a_model_streams_from_the_agent_that_has_memory_for_it(miner, tmp_path, tiny_model):

@@ -179,13 +179,15 @@ async def test_a_unit_that_loses_three_agents_fails_and_its_account_attracts_no_
     assert [(each.count, each.seconds) for each in miner.attempts.snapshot().waiting] == [(2, 901)]
 
 
-async def test_a_unit_has_ten_attempts(miner):
+@pytest.mark.parametrize(("seconds", "attempts"), [(5, 10), (0, 100)])
+async def test_a_unit_has_ten_attempts_and_more_while_agents_leave_together(miner, seconds, attempts):
     unit = miner.run()
-    for _ in range(10):
+    for _ in range(attempts):
         agent = await miner.join()
         assert await agent.take() == [b"a"]
+        await miner.wait(seconds)
         await agent.ask(Leave(agent.session))
-    with pytest.raises(MachineFailure, match="10 times"):
+    with pytest.raises(MachineFailure, match=f" {attempts} times"):
         unit.result()
 
 
@@ -203,6 +205,13 @@ async def test_lost_answers_and_repeated_requests_are_harmless(miner):
     await agent.put(b"a", 4, 2, b"cd")
     await agent.end()
     assert (unit.result(), log) == (b"abcd", [(0, b"x")])
+
+
+async def test_a_repeated_join_is_no_loss(miner):
+    agent = await miner.join()
+    await agent.ask(Join(miner.ticket.secret, own_version(), encode(Offer("again", 1, GIB)), None))
+    snapshot = miner.attempts.snapshot()
+    assert ([each.name for each in snapshot.agents], snapshot.dropped) == (["again"], ())
 
 
 async def test_a_lease_serves_only_its_own_agent_while_it_lasts(miner):
@@ -270,6 +279,19 @@ async def test_five_failures_drop_an_agent_only_if_the_units_succeed_elsewhere(m
         assert "failed 5 units in a row" in (await first.poll()).reason
     else:
         assert (str(unit.exception()), len(miner.attempts.agents)) == ("no such?package", 2)
+
+
+async def test_several_broken_agents_cannot_fail_the_queue_while_a_sound_one_is_busy(miner):
+    sound = await miner.join()
+    broken = [await miner.join() for _ in range(4)]
+    units = [miner.run(b"%d" % number) for number in range(30)]
+    for agent in broken * 15:
+        for name in await agent.take():
+            await agent.end(name, "broken")
+    while names := await sound.take():
+        await sound.end(*names)
+    assert [unit.result() for unit in units] == [b"done"] * 30
+    assert [each.peer for each in miner.attempts.agents] == [sound.peer]
 
 
 async def test_a_call_needs_one_agent_with_all_its_resources_and_time(miner):

@@ -18,7 +18,10 @@ from noria.fleet.miner.spool import Spool
 from noria.fleet.miner.work import AttemptFailed, Work
 from noria.primitives.text import mask_unprintable
 
-ATTEMPTS_MAX: Final = 10
+ATTEMPTS_MAX: Final = 100
+"""While a whole cluster is pre-empted, a unit may pass through many agents that are about to go."""
+LONG_ATTEMPTS_MAX: Final = 10
+LONG_SECONDS: Final = 5.0
 LOSSES_MAX: Final = 3
 FAILURES_MAX: Final = 3
 STRIKES_MAX: Final = 5
@@ -82,9 +85,10 @@ class Attempts:
         number = next(self._numbers)
         failures: dict[Place, str] = {}
         losses = 0
+        long_attempts = 0
         earlier = None
         for _ in range(ATTEMPTS_MAX):
-            lease = await self.placement.reserve(work, number, failures)
+            lease = await self.placement.reserve(work, number, self._avoided(work, failures))
             try:
                 if earlier is not None:
                     lease.follow(earlier)
@@ -102,6 +106,7 @@ class Attempts:
             except BadReport as error:
                 self.refuse(lease.place, str(error))
             except AttemptFailed as error:
+                lease.place.is_failing = True
                 failures[lease.place] = str(error)
                 if len(failures) == FAILURES_MAX:
                     raise MachineFailure(str(error)) from None
@@ -114,7 +119,19 @@ class Attempts:
                 return result
             finally:
                 self._close(lease)
-        raise MachineFailure(f"the unit lost its machine {ATTEMPTS_MAX} times; split it, or run it later")
+            long_attempts += lease.is_held and lease.seconds >= LONG_SECONDS
+            if long_attempts == LONG_ATTEMPTS_MAX:
+                break
+        raise MachineFailure(f"the unit lost its machine {lease.attempt} times; split it, or run it later")
+
+    def _avoided(self, work: Work[T], failures: dict[Place, str]) -> dict[Place, str]:
+        """Keep a retry away from all failing places if possible. Broken machines always have room."""
+        if not failures:
+            return failures
+        others = [place for place in self.placement.places.values() if place not in failures]
+        if all(place.is_failing for place in others if place.could_fit(work.need)):
+            return failures
+        return {place: "" for place in others if place.is_failing} | failures
 
     async def _attempt(self, work: Work[T], lease: Lease) -> T:
         if lease.ticket is None:
@@ -145,6 +162,7 @@ class Attempts:
         """Blame the places that failed. Only now is it clear that the work was not at fault."""
         place.units += 1
         place.strikes = 0
+        place.is_failing = False
         for other, reason in failures.items():
             other.strikes += 1
             if other.strikes >= STRIKES_MAX and other.ticket is not None:

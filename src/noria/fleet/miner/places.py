@@ -34,6 +34,8 @@ class Place:
         Wakes the agent's long poll.
     strikes
         How many units in a row it has failed that then succeeded elsewhere.
+    is_failing
+        Whether its latest attempt has failed, whatever the cause.
     refusal
         Why the miner no longer trusts it; empty while it does.
     """
@@ -59,6 +61,7 @@ class Place:
         self.reports = 0
         self.units = 0
         self.strikes = 0
+        self.is_failing = False
         self.refusal = ""
         self.free_cores = offer.cores
         self._unit_bytes = min(UNIT_BYTES, offer.memory_bytes // offer.cores)

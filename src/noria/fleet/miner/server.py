@@ -117,7 +117,8 @@ class Server:
                 "the ticket does not allow native calls: get one from `noria miner ticket --native`"
             )
         if (earlier := self._placement.places.get(peer)) is not None:
-            self._attempts.remove(earlier, "it lost its connection")
+            # Before the first poll, this is only a repeated request.
+            self._attempts.remove(earlier, "it lost its connection" if earlier.takes else "")
         agents = self._attempts.agents
         of_ticket = grant.cores - sum(each.offer.cores for each in agents if each.ticket == grant.id)
         of_miner = CORES_MAX - sum(each.offer.cores for each in agents)
