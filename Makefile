@@ -55,7 +55,7 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython enclave multicall lock clean newest peers runtime rust rust-tests science servers soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
@@ -128,7 +128,7 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, and ten times as many random programs
+conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, ten times as many random programs, and the deployment's checks
 	$(call say,Hardhat$(comma) viem and Foundry on noria dev and on anvil)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_contract_tools.py
 	$(call say,AaveOracle on a feed and on its mirror)
@@ -155,6 +155,14 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hard
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
+	@$(MAKE) deployment
+
+deployment: build tools kubernetes ## Run an agent in the container image (needs root), and check the Kubernetes manifests
+	@$(call need,buildah,install it (Debian: apt install buildah))
+	@$(call need,mmdebstrap,install it (Debian: apt install mmdebstrap))
+	@test -n "$(NORIA_WHEEL)" || $(MAKE) wheel
+	$(call say,The image and the manifests)
+	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/deploy
 
 soak: build tools peers science newest ## Run five times as many random cases with new seeds, then every generated call and long network scenarios
 	@seed=$$RANDOM$$RANDOM; echo "PROPTEST_RNG_SEED=$$seed"; \
@@ -265,6 +273,13 @@ servers:
 	@PATH=$$PATH:/usr/sbin; $(call need,nginx,install it (Debian: apt install nginx-light))
 	@test -x build/servers/bin/wrk || { $(call need,micromamba,install it to fetch etcd and wrk from conda-forge); \
 		micromamba create -y -q -p $(abspath build/servers) -c conda-forge etcd=3.4 wrk; }
+
+# The API server that checks the manifests.
+kubernetes:
+	@test -x "$${NORIA_KUBERNETES:-build/kubernetes/bin}/kube-apiserver" || { \
+		$(call need,micromamba,install it to fetch Kubernetes and etcd from conda-forge); \
+		micromamba create -y -q -p $(abspath build/kubernetes) -c conda-forge \
+			kubernetes-server=1.34 kubernetes-client=1.34 etcd=3.4; }
 
 # Third-party programs that tests and benchmarks compare with. Without npm those tests are skipped.
 peers:
