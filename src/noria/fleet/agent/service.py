@@ -29,6 +29,7 @@ from noria.fleet.messages import (
 from noria.fleet.tickets import Ticket
 from noria.network.transport import Transport
 from noria.primitives.concurrency.background import race
+from noria.primitives.machine.availability import Availability
 
 STORE_BYTES: Final = 20 << 30
 IDLE_SECONDS: Final = 300.0
@@ -50,6 +51,8 @@ class Agent:
         The agent leaves after this time, and gets only calls that end before.
     idle_seconds
         The agent leaves after this time without work. With None it stays.
+    availability
+        While the machine rests, the agent hands back its work and stays away.
     on_event
         Receives a line for the operator whenever the agent joins or loses the miner.
     """
@@ -64,6 +67,7 @@ class Agent:
         store_bytes: int = STORE_BYTES,
         lifetime_seconds: float | None = None,
         idle_seconds: float | None = IDLE_SECONDS,
+        availability: Availability | None = None,
         on_event: Callable[[str], object] = lambda line: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -76,6 +80,7 @@ class Agent:
         self._store_bytes = store_bytes
         self._ends_at = math.inf if lifetime_seconds is None else clock() + lifetime_seconds
         self._idle_seconds = math.inf if idle_seconds is None else idle_seconds
+        self._availability = availability or Availability()
         self._on_event = on_event
         self._clock = clock
         self._leaving = asyncio.Event()
@@ -102,8 +107,12 @@ class Agent:
                 try:
                     return await race(self._until_stopped(), self._until_done(), self._serve(link, store))
                 finally:
-                    if self._session is not None:
-                        await asyncio.gather(_leave(link, self._session), self._session.stop())
+                    await self._hand_back(link)
+
+    async def _hand_back(self, link: Link) -> None:
+        if self._session is not None:
+            await asyncio.gather(_leave(link, self._session), self._session.stop())
+            self._session = None
 
     async def _until_stopped(self) -> str:
         await self._leaving.wait()
@@ -118,6 +127,16 @@ class Agent:
         return "its lifetime is over"
 
     async def _serve(self, link: Link, store: Store) -> NoReturn:
+        rest = await self._availability.rest()
+        while True:
+            if rest:
+                await self._hand_back(link)
+                self._on_event(f"This agent rests {rest}.")
+                rest = await self._availability.change(rest)
+            else:
+                rest = await race(self._availability.change(rest), self._work(link, store))
+
+    async def _work(self, link: Link, store: Store) -> NoReturn:
         while True:
             joined = await race(link.ask(self._join, Joined), self._give_up(link))
             self._session = Session(joined.session, link, store, self._runners, self._clock)
