@@ -65,10 +65,6 @@ class FleetPool:
         """Call a function on the caller's event loop whenever `workers` changes."""
         self.fleet.watch(callback)
 
-    def ticket_of(self, unit: UnitFuture[Any]) -> str | None:
-        """Return the ticket of the agent that gave a unit's result, or None if no agent did."""
-        return unit.ticket
-
     def put(self, unit: _Unit, *, is_bounded: bool = False) -> _Unit:
         """Queue a unit. This never waits, so the caller must limit its queued units.
 

@@ -108,10 +108,6 @@ class Fleet:
         """Return whether one live machine would fit some work if it were empty."""
         return any(place.could_fit(need) for place in list(self._placement.places.values()))
 
-    def has_room(self, need: Need) -> bool:
-        """Return whether one machine fits some work now. This reserves nothing."""
-        return any(place.has_room(need) for place in list(self._placement.places.values()))
-
     def refuse_waiting(self, reason: str, needs: Container[Need] | None = None) -> None:
         """Fail the waiting work that no live machine could fit: all of it, or that with certain needs."""
         self._call(lambda: self._placement.refuse_unfit(reason, needs))
