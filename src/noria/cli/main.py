@@ -41,6 +41,7 @@ COMMANDS: Final = {
     "account": Lazy("wallet.account:app", "Manage accounts in encrypted key files.", "Money"),
     "mine": Lazy("mining.mine:mine", "Earn NOR by running jobs and producing blocks.", "Mining"),
     "miner": Lazy("mining.miner:app", "Manage a miner's key, registration and bond.", "Mining"),
+    "agent": Lazy("mining.agent:agent", "Lend this machine to a miner.", "Mining"),
     "relay": Lazy("node.relay:relay", "Relay for your miners behind routers.", "Mining"),
     "enclave": Lazy("enclave:app", "Check, build, list and verify enclaves for confidential jobs.", "Mining"),
     "network": Lazy(

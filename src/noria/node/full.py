@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from noria.hosting.host.service import Host
     from noria.hosting.links import Links
     from noria.node.services.enclave import NodeEnclave
+    from noria.node.services.fleet import FleetService
     from noria.oracle.panel.reporter import Reporter
 
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
@@ -115,6 +116,8 @@ class FullNode:
         it is a reporter.
     host
         Hosts web applications, if the miner does or did.
+    fleet
+        The miner's agents, if it takes any.
     native_problem
         Why a miner offers no native work although its owner consents, with the remedy; normally empty.
     programs, cache
@@ -166,6 +169,7 @@ class FullNode:
         self.registry_duty = None
         self._capacity = capacity
         self.native_problem = ""
+        self.fleet: FleetService | None = None
         self.started_seconds = time.time()
         self._stack = AsyncExitStack()
         self._blocked: frozenset[str] = frozenset()

@@ -55,7 +55,7 @@ WITHOUT_WALLET = {
     *("data try", "data approve", "data revoke", "data release", "data log", "data list"),
     *("data sample", "data script", "data rules"),
     *("app run", "app status", "app get", "model import", "model install", "model list", "model remove"),
-    *("account new", "account list", "account import", "mine", "relay", "node", "doctor", "dev"),
+    *("account new", "account list", "account import", "mine", "agent", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
     *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
     *("miner oracle status", "miner oracle leave", "miner oracle join"),

@@ -25,7 +25,7 @@ from noria.market.miner.storage.journal import MinerJournalError
 from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
 from noria.market.miner.terms import agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
-from noria.market.miner.units import ReceiptSigner
+from noria.market.miner.units import OrderedUnit, ReceiptSigner
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32, Wei
 from noria.work.blobs.errors import BlobStoreError
@@ -75,6 +75,8 @@ class AssignmentTable:
         self.scheduler = UnitScheduler(context, self.release, self_check)
         if self._pause is not None:
             self._pause.on_rest = self.scheduler.fill
+        if context.agent_check is not None:
+            context.agent_check.discard = self._discard
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}
@@ -405,6 +407,14 @@ class AssignmentTable:
             assignment = active.assignment
             self.scheduler.cancel(assignment, assignment.units, "closing", "this miner has paused")
             self.release(assignment)
+
+    def _discard(self, units: Sequence[OrderedUnit]) -> None:
+        """Fail the units of a distrusted agent. No result is signed before all of them are gone."""
+        for unit in units:
+            self.scheduler.cancel(unit.assignment, [unit.number], "machine", "the miner distrusts its agent")
+        for assignment in {unit.assignment for unit in units}:
+            self.release(assignment)
+            self.scheduler.fill()
 
     def _end_streams(self, assignment: Assignment, message: str) -> None:
         streamed = [unit.number for unit in assignment.units.values() if unit.stream is not None]

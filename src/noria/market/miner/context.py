@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from noria.bindings.access import ChainAccess
 from noria.bindings.market.values import MarketRules
 from noria.bindings.typed_data import Domain
+from noria.market.miner.agent_check import AgentCheck
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
 from noria.market.miner.model_offers import ModelOffers
@@ -53,6 +54,8 @@ class MinerContext:
         Stops new work after a conviction or a failed self-check.
     native
         Runs the calls of native jobs, if the owner consents and the jail works.
+    agent_check
+        Repeats some of the units that agents have run.
     gets_logs
         Says whether a requester may read the logs of running sandbox units. Without it, none may.
         A large miner trusts the same requesters with unpaid work on all its cores.
@@ -79,6 +82,7 @@ class MinerContext:
     models: ModelOffers | None = None
     pause: Pause | None = None
     native: NativeHost | None = None
+    agent_check: AgentCheck | None = None
     gets_logs: Callable[[Address], Awaitable[bool]] | None = None
     cluster: Cluster | None = None
     batch_cores: int = 0

@@ -47,7 +47,7 @@ class SelfCheck:
         """Start the second run of a unit. Neither the first result nor the folder's pins wait for it."""
         if len(self._tasks) < CHECKS_MAX and first.milliseconds <= MILLISECONDS_MAX:
             self._tasks.spawn(
-                self._compare(UnitFuture(source, data, fuel_limit, _answer, folder=folder), first)
+                self._compare(UnitFuture(source, data, fuel_limit, answer_of, folder=folder), first)
             )
 
     async def close(self) -> None:
@@ -58,11 +58,17 @@ class SelfCheck:
         first = Answer(finished.status, finished.output_id, finished.fuel)
         second = await asyncio.wrap_future(self._pool.put(unit, is_bounded=True))
         if second != first:
-            self._pause.begin(
-                f"this miner ran unit 0x{finished.unit.hex()} twice, and got {describe_result(first)} and"
-                f" then {describe_result(second)}"
-            )
+            self._pause.begin(describe_difference(finished.unit, first, second))
 
 
-def _answer(outcome: Outcome) -> Answer:
+def describe_difference(unit: bytes, first: Answer, second: Answer) -> str:
+    """Describe two runs on this machine that disagree."""
+    return (
+        f"this miner ran unit 0x{unit.hex()} twice, and got {describe_result(first)} and"
+        f" then {describe_result(second)}"
+    )
+
+
+def answer_of(outcome: Outcome) -> Answer:
+    """Return the part of an outcome that two runs must share."""
     return Answer(outcome.status, blob_id(outcome.output), outcome.fuel)

@@ -141,6 +141,11 @@ async def start_market(
         until = await share.availability.rest()
         pause.set_rest(until)
         node.spawn_signer("rest", pause.follow(share.availability, until))
+    if config.agents is not None:
+        from noria.node.services.fleet import FleetService
+
+        node.fleet = FleetService(node, key.address, pool, workers, models, pause)
+        await node.fleet.start()
     native = None
     if config.native:
         from noria.node.services.native import start_native
@@ -162,6 +167,8 @@ async def start_market(
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
         pause=pause,
+        cluster=None if node.fleet is None else node.fleet.pool,
+        agent_check=None if node.fleet is None else node.fleet.check,
         native=native,
         gets_logs=partial(gets_logs, node),
     )

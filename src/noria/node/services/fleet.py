@@ -1,0 +1,169 @@
+"""Runs a miner's port for agents, checks their results, and describes them to the operator."""
+
+from __future__ import annotations
+
+import asyncio
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import structlog
+
+from noria.chain.certificate_checker import CheckState
+from noria.consensus.blocks import decode_block
+from noria.fleet.messages import Offer
+from noria.fleet.miner.pool import FleetPool
+from noria.fleet.miner.service import Fleet
+from noria.fleet.origins import Origins
+from noria.fleet.tickets import Tickets, TicketsUnavailable
+from noria.market.miner.agent_check import AgentCheck
+from noria.market.miner.model_offers import ModelOffers
+from noria.market.miner.pause import Pause
+from noria.network.errors import ListenFailed
+from noria.network.peer_lists import socket_of
+from noria.node.config import NodeConfig
+from noria.node.errors import InvalidConfiguration
+from noria.node.lasting_ports import listen_on_free_port
+from noria.node.storage.node_folder import NodeFolder
+from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.types import Address, Hash32
+from noria.work.workers import WorkerPool
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+
+TICK_SECONDS: Final = 1.0
+
+_log = structlog.get_logger(__name__)
+
+
+class FleetService:
+    """The agents of a node's miner. Closing the node's ``signers`` stops what `start` has begun.
+
+    Parameters
+    ----------
+    local, workers
+        The pool for jobs on this machine, and its number of workers.
+
+    Attributes
+    ----------
+    pool, check
+        What the market needs: a pool over all machines, and the check of the agents' results.
+    """
+
+    def __init__(
+        self,
+        node: FullNode,
+        miner: Address,
+        local: WorkerPool,
+        workers: int,
+        models: ModelOffers,
+        pause: Pause,
+    ) -> None:
+        self._node = node
+        self._miner = miner
+        self.tickets = Tickets(node.folder.fleet)
+        share = node.config.share()
+        own = Offer(name="this machine", cores=workers, memory_bytes=share.memory_bytes)
+        self.fleet = Fleet(self.tickets, node.folder.fleet, None if node.config.agents_only else own)
+        self.pool = FleetPool(self.fleet, local, models)
+        self._origins = Origins(self.tickets)
+        # A check may take as long as any unit, so paid units must not wait behind it.
+        self._checking = WorkerPool(1, cache=node.cache, niceness=share.niceness)
+        self.check = AgentCheck(self._checking, self._origins, pause)
+        self._tasks = BackgroundTasks("fleet")
+
+    async def start(self) -> None:
+        """Listen for agents, or raise `InvalidConfiguration`."""
+        node = self._node
+        node.signers.push_async_callback(self._stop)
+        node.chain.check_listeners.append(self._on_block_checked)
+        try:
+            node.folder.fleet.mkdir(0o700, exist_ok=True)
+            seed = await asyncio.to_thread(NodeFolder(node.folder.fleet).seed)
+            await self.fleet.start(seed, (_listening_address(node.config, self.tickets),))
+        except (ListenFailed, OSError) as error:
+            raise InvalidConfiguration(f"agents: {error}; check --agents and --agents-host") from None
+        addresses = sorted(self.fleet.addresses, key=_reach, reverse=True)
+        await asyncio.to_thread(self.tickets.publish, addresses)
+        _log.info("agents_listening", addresses=addresses)
+        self._tasks.spawn(self.check.run())
+        self._tasks.spawn(self._keep_records())
+
+    def status(self) -> dict[str, Any]:
+        """Describe the fleet. It names machines, so it goes into a private file and not to RPC."""
+        snapshot = self.fleet.snapshot()
+        agents = [
+            {
+                "name": agent.name,
+                "ticket": agent.ticket,
+                "cores": agent.cores,
+                "busyCores": agent.busy,
+                "memoryBytes": agent.memory_bytes,
+                "gpus": agent.gpus,
+                "units": agent.units,
+                "secondsLeft": None if agent.seconds_left is None else round(agent.seconds_left),
+            }
+            for agent in snapshot.agents
+        ]
+        return {
+            "miner": f"0x{self._miner.hex()}",
+            "ownCores": 0 if snapshot.own is None else snapshot.own.cores,
+            "agents": agents,
+            "waitingUnits": sum(each.count for each in snapshot.waiting),
+            "checkedUnits": self.check.checked,
+            "dropped": snapshot.dropped,
+        }
+
+    async def _stop(self) -> None:
+        self._node.chain.check_listeners.remove(self._on_block_checked)
+        await self._tasks.stop()
+        await self.fleet.close()
+        await asyncio.to_thread(self._checking.close, cancel_queued=True, stop_running=True)
+        await self._origins.flush()
+        self._node.folder.fleet_status.unlink(missing_ok=True)
+
+    async def _keep_records(self) -> None:
+        path = self._node.folder.fleet_status
+        written = b""
+        problem = ""
+        while True:
+            await self._origins.flush()
+            try:
+                self.check.sweep()
+                if (status := msgspec.json.encode(self.status())) != written:
+                    await asyncio.to_thread(write_atomically, path, status, sync="nothing", mode=PRIVATE)
+                    written = status
+            except (OSError, TicketsUnavailable) as error:
+                if problem != str(error):
+                    problem = str(error)
+                    _log.warning("fleet_folder_unusable", reason=problem)
+            await asyncio.sleep(TICK_SECONDS)
+
+    def _on_block_checked(self, root: Hash32, state: CheckState) -> None:
+        if state is CheckState.REFUTED:
+            self._tasks.spawn(self._trace(root))
+
+    async def _trace(self, root: Hash32) -> None:
+        """Suspend the ticket behind a refuted block, if the block is this miner's."""
+        body = await asyncio.to_thread(self._node.chain.block_by_root, root)
+        block = None if body is None else decode_block(body.block)
+        if block is not None and block.certificate is not None and block.header.proposer == self._miner:
+            receipt = block.certificate.proof.receipt
+            await self._origins.refute(receipt.unit_id, receipt.output_id, receipt.fuel)
+
+
+def _listening_address(config: NodeConfig, tickets: Tickets) -> str:
+    host = config.agents_host or config.listen[0].split("/")[2]
+    # Tickets name the port, so a free one is chosen only once.
+    port = config.agents or next((at.port for at in map(socket_of, tickets.addresses()) if at), 0)
+    if not port:
+        with listen_on_free_port("127.0.0.1") as free:
+            port = free.getsockname()[1]
+    return f"/ip{ip_address(host).version}/{host}/tcp/{port}"
+
+
+def _reach(address: str) -> int:
+    at = socket_of(address)
+    return 0 if at is None else at.scope or 0

@@ -1,0 +1,110 @@
+"""Runs an agent, which lends this machine to a miner."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+import stat
+import tempfile
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from noria.fleet.agent.sandbox import SandboxRunner, agent_cache
+from noria.fleet.agent.service import Agent
+from noria.fleet.agent.task import Runner
+from noria.fleet.messages import SANDBOX, Offer
+from noria.fleet.tickets import CORES_MAX, Ticket, read_ticket
+from noria.operate.miner.events import Event, EventReporter
+from noria.primitives.errors import BadArgument
+from noria.primitives.machine.limits import total_cores, total_memory_bytes
+from noria.primitives.machine.priority import job_niceness
+from noria.primitives.text import one_line
+from noria.work.folders import compiled_folder
+from noria.work.workers import WorkerPool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AgentSettings:
+    """What an agent lends, and for how long. None selects the default of ``noria agent``.
+
+    Attributes
+    ----------
+    ticket
+        The ticket's file.
+    cores
+        Units to run in parallel; 0 for all cores.
+    folder, cache
+        The folders for temporary files and for compiled code. Agents may share both.
+    lifetime_seconds, idle_seconds
+        The agent leaves after this time in all, or without work.
+    """
+
+    ticket: Path
+    cores: int = 0
+    memory_bytes: int | None = None
+    folder: Path | None = None
+    cache: Path | None = None
+    lifetime_seconds: int | None = None
+    idle_seconds: int | None = None
+    name: str | None = None
+
+
+def serve_agent(settings: AgentSettings, on_event: Callable[[Event], None]) -> None:
+    """Work for a ticket's miner until a signal arrives or a time limit passes.
+
+    Raises
+    ------
+    BadArgument
+        If the ticket or a folder is unusable.
+    AgentRefused, MinerUnreachable
+        If the miner does not take the agent, or does not answer.
+    """
+    reporter = EventReporter(on_event)
+    ticket = read_ticket(settings.ticket)
+    if settings.ticket.stat().st_mode & stat.S_IROTH:
+        reporter.warn(f"the ticket is readable for all users: run `chmod 600 {settings.ticket}`")
+    asyncio.run(_serve(ticket, settings, reporter))
+
+
+async def _serve(ticket: Ticket, settings: AgentSettings, reporter: EventReporter) -> None:
+    folder = _writable(settings.folder or Path(tempfile.gettempdir()), "--dir")
+    cache = _writable(settings.cache or agent_cache(), "--cache")
+    if cache.is_relative_to(compiled_folder().resolve()):
+        raise BadArgument(f"nodes run the machine code in {cache} beside their keys: choose another --cache")
+    offer = Offer(
+        name=one_line(settings.name or socket.gethostname())[:64],
+        cores=settings.cores or min(total_cores(), CORES_MAX),
+        memory_bytes=settings.memory_bytes or total_memory_bytes(),
+    )
+    async with AsyncExitStack() as stack:
+        pool = WorkerPool(offer.cores, cache=cache, niceness=job_niceness())
+        stack.push_async_callback(asyncio.to_thread, pool.close, cancel_queued=True, stop_running=True)
+        runners: dict[str, Runner] = {SANDBOX: SandboxRunner(pool, offer)}
+        agent = Agent(
+            ticket,
+            offer,
+            runners,
+            folder,
+            lifetime_seconds=settings.lifetime_seconds,
+            idle_seconds=settings.idle_seconds,
+            on_event=lambda text: reporter.report("agent", text, message=text),
+        )
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            # `nohup` asks to outlive the terminal.
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
+                asyncio.get_running_loop().add_signal_handler(number, agent.leave)
+        reason = await agent.run()
+    reporter.report("ended", f"The agent has left, because {reason}.", message=reason)
+
+
+def _writable(folder: Path, flag: str) -> Path:
+    try:
+        folder = folder.expanduser().resolve()
+        folder.mkdir(0o700, parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=folder).close()
+    except OSError as error:
+        raise BadArgument(f"{folder} cannot be written: {error.strerror}; choose another {flag}") from None
+    return folder
