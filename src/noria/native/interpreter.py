@@ -27,7 +27,8 @@ markers = {
 bundled = sysconfig.get_config_var("WHEEL_PKG_DIR") or sysconfig.get_path("stdlib") + "/ensurepip/_bundled"
 pips = [["-m", "pip"]] if importlib.util.find_spec("pip") else []
 pips += [[wheel + "/pip"] for wheel in glob.glob(glob.escape(bundled) + "/pip-*.whl")]
-print(json.dumps([markers, site.getsitepackages(), pips[0] if pips else []]))
+abi = "cp%d%d" % sys.version_info[:2] + sys.abiflags
+print(json.dumps([markers, site.getsitepackages(), pips[0] if pips else [], abi]))
 """
 
 
@@ -41,12 +42,15 @@ class Interpreter:
         The folders of its own packages.
     own_pip
         The arguments with which it runs a pip of its own; empty if it has none.
+    abi
+        The tag of its wheels, such as ``cp312``.
     """
 
     program: Path
     platform: Platform
     sites: tuple[str, ...]
     own_pip: tuple[str, ...]
+    abi: str = ""
 
     def pip(self) -> list[str]:
         """Return the command that installs for this interpreter, or raise `MachineFailure`."""
@@ -75,5 +79,5 @@ def describe(program: Path) -> Interpreter:
         answer = subprocess.run([program, "-I", "-c", _DESCRIBE], capture_output=True, timeout=SECONDS_MAX)
     except subprocess.TimeoutExpired:
         raise TimeoutError(f"Python has not started in {SECONDS_MAX} s") from None
-    platform, sites, own_pip = json.loads(answer.stdout.rstrip().rpartition(b"\n")[2])
-    return Interpreter(program, platform, tuple(sites), tuple(own_pip))
+    platform, sites, own_pip, abi = json.loads(answer.stdout.rstrip().rpartition(b"\n")[2])
+    return Interpreter(program, platform, tuple(sites), tuple(own_pip), abi)

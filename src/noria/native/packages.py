@@ -1,7 +1,8 @@
 """Install the Python packages of native calls from the miner's own index, and cache them.
 
 pip unpacks each wheel into a folder of its own, so that no package can alter another member's packages. An
-environment is a tree of hard links to such folders. No installed code runs here.
+environment is a tree of hard links to such folders. No installed code runs here. An agent uses no index: its
+miner downloads each wheel into the same kind of cache, and passes it on.
 """
 
 from __future__ import annotations
@@ -11,15 +12,17 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import threading
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final, Protocol
 
 from packaging.requirements import Requirement
 
@@ -38,7 +41,7 @@ PACKAGES_MAX: Final = 2048
 FREE_BYTES_MIN: Final = 2 << 30
 POLL_SECONDS: Final = 0.5
 PIP_OPTIONS: Final = (
-    *("--only-binary", ":all:", "--no-cache-dir", "--no-user", "--no-input", "--quiet"),
+    *("--only-binary", ":all:", "--no-cache-dir", "--no-input", "--quiet"),
     # pip would build a dependency that a wheel names by its URL, and so run its code.
     *("--no-deps", "--disable-pip-version-check"),
 )
@@ -50,10 +53,20 @@ class NoWheel(MachineFailure):
     """pip has failed to install a requirement."""
 
 
+class Supplier(Protocol):
+    """Takes the place of an index."""
+
+    def fetch(
+        self, stop: threading.Event, python: Interpreter, line: str, folder: Path, check: Callable[[], None]
+    ) -> Path:
+        """Put a wheel into `folder` for the call that `stop` ends, or raise `NoWheel`. Call `check` often."""
+
+
 class Packages:
     """The cache in `folder`, which one process owns. Its wheels take at most `bytes_max`. Thread-safe."""
 
-    def __init__(self, folder: Path, bytes_max: int) -> None:
+    def __init__(self, folder: Path, bytes_max: int, supplier: Supplier | None = None) -> None:
+        self._supplier = supplier
         self._wheels, self._trees, self._staging = (
             folder.absolute() / one for one in ("wheels", "trees", "new")
         )
@@ -82,18 +95,10 @@ class Packages:
         CancelledError
             After `stop` is set.
         """
-        deadline = time.monotonic() + SECONDS_MAX
-
-        def check() -> None:
-            if stop.is_set():
-                raise CancelledError
-            if time.monotonic() > deadline:
-                raise MachineFailure(f"installing the packages took more than {SECONDS_MAX // 60} minutes")
-
         with ExitStack() as held:
             try:
                 interpreter = describe(python)
-                wheels, sites = self._gather(interpreter, requirements, held, check, on_note)
+                wheels, sites = self._gather(interpreter, requirements, held, stop, on_note)
                 tree = self._hold(self._trees / _key(*map(str, wheels), *sites), held)
                 with self._lock:
                     if not tree.exists():
@@ -103,18 +108,41 @@ class Packages:
             on_note("")
             yield tree
 
+    def download(self, line: str, platform: Sequence[str], stop: threading.Event) -> BinaryIO:
+        """Open the wheel of a requirement for another machine, which pip's options `platform` describe.
+
+        It is neither built nor unpacked. Raises the errors of `use`, and `OSError`.
+        """
+        _root(line)
+        check = _checker(stop)
+
+        def fill(target: Path) -> None:
+            pip = describe(Path(sys.executable)).pip()
+            self._pip([*pip, "download", *PIP_OPTIONS, *platform, "--dest", str(target), line], line, check)
+            if [file.suffix for file in target.iterdir()] != [".whl"]:
+                raise NoWheel(f"pip has not downloaded one wheel for {line}")
+
+        with ExitStack() as held:
+            folder = self._hold(self._wheels / _key("download", line, *platform), held)
+            if not folder.exists():
+                self._add(folder, line, fill, check)
+            os.utime(folder)
+            [wheel] = folder.iterdir()
+            return wheel.open("rb")
+
     def _gather(
         self,
         python: Interpreter,
         lines: Sequence[str],
         held: ExitStack,
-        check: Callable[[], None],
+        stop: threading.Event,
         on_note: Callable[[str], None],
     ) -> tuple[list[Path], list[str]]:
         """Install and hold the requirements and their dependencies. The first version of a name wins.
 
         Return the wheels, and the interpreter's own folders that have what pip cannot install.
         """
+        check = _checker(stop)
         wheels: list[Path] = []
         sites: set[str] = set()
         declared: dict[str, list[Requirement]] = {
@@ -130,7 +158,7 @@ class Packages:
             try:
                 if not wheel.exists():
                     on_note(f"installing {line} (package {len(wheels) + 1})")
-                    self._install(python, line, wheel, check)
+                    self._add(wheel, line, partial(self._install, python, line, stop, check), check)
             except NoWheel:
                 if site := python.site_with(requirement):
                     sites.add(site)
@@ -161,7 +189,7 @@ class Packages:
         held.callback(count, -1)
         return folder
 
-    def _install(self, python: Interpreter, line: str, wheel: Path, check: Callable[[], None]) -> None:
+    def _add(self, wheel: Path, line: str, fill: Callable[[Path], None], check: Callable[[], None]) -> None:
         """Make the folder `wheel` at once or not at all, unless another call does so first."""
         while not self._installing.acquire(timeout=POLL_SECONDS):
             check()
@@ -169,7 +197,7 @@ class Packages:
             if not wheel.exists():
                 target = self._staging / "target"
                 target.mkdir(parents=True)
-                self._pip(python, line, target, check)
+                fill(target)
                 self._make_room(size := _size(target), line)
                 _sync(target, check)
                 with self._lock:
@@ -178,10 +206,23 @@ class Packages:
             shutil.rmtree(self._staging, ignore_errors=True)
             self._installing.release()
 
-    def _pip(self, python: Interpreter, line: str, target: Path, check: Callable[[], None]) -> None:
+    def _install(
+        self, python: Interpreter, line: str, stop: threading.Event, check: Callable[[], None], target: Path
+    ) -> None:
+        def check_space() -> None:
+            check()
+            self._make_room(_size(self._staging), line)
+
+        source = [line]
+        if self._supplier is not None:
+            source = ["--no-index", str(self._supplier.fetch(stop, python, line, self._staging, check_space))]
+        command = [*python.pip(), "install", *PIP_OPTIONS, "--no-user", "--target", str(target), *source]
+        self._pip(command, line, check)
+
+    def _pip(self, command: Sequence[str], line: str, check: Callable[[], None]) -> None:
         with (self._staging / "log").open("w+", errors="replace") as log:
             process = subprocess.Popen(
-                [*python.pip(), "install", *PIP_OPTIONS, "--target", str(target), line],
+                command,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -219,6 +260,19 @@ class Packages:
                 # Links would keep the files, and a half-removed folder must not count as installed.
                 for folder in (oldest, *(set(self._trees.iterdir()) - self._users.keys())):
                     shutil.rmtree(folder.rename(self._staging / "old"))
+
+
+def _checker(stop: threading.Event) -> Callable[[], None]:
+    """Return a function that raises after `stop` is set, or `SECONDS_MAX` from now."""
+    deadline = time.monotonic() + SECONDS_MAX
+
+    def check() -> None:
+        if stop.is_set():
+            raise CancelledError
+        if time.monotonic() > deadline:
+            raise MachineFailure(f"installing the packages took more than {SECONDS_MAX // 60} minutes")
+
+    return check
 
 
 def _root(line: str) -> Requirement:
