@@ -17,7 +17,7 @@ def shape_lack(shapes: Sequence[Shape], call: Call) -> str:
     """Say what the closest machine lacks for a call; empty if one has everything."""
     largest_first = sorted(shapes, key=lambda shape: (len(shape.gpus), shape.cores), reverse=True)
     return ", ".join(
-        min((_lacks(shape, call) for shape in largest_first), key=len, default=["has no machine"])
+        min((shortfalls(shape, call) for shape in largest_first), key=len, default=["has no machine"])
     )
 
 
@@ -33,7 +33,8 @@ def usable_gpus(offer: NativeOffer, call: Call) -> int:
     return offer.gpus - sum(size < call.gpu_memory_bytes for shape in offer.shapes for size in shape.gpus)
 
 
-def _lacks(shape: Shape, call: Call) -> list[str]:
+def shortfalls(shape: Shape, call: Call) -> list[str]:
+    """Return all that one machine has too little of for a call."""
     found = []
     if call.cores > shape.cores:
         found.append(f"has {shape.cores} of {call.cores} cores")

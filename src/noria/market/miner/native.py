@@ -54,6 +54,10 @@ class NativeOrder(Protocol):
         """Whether a receipt of any job has charged for the finished run."""
 
     @property
+    def is_waiting(self) -> bool:
+        """Whether the started call waits for a machine of the cluster."""
+
+    @property
     def note(self) -> str:
         """What the call waits for after its start; empty while it runs."""
 

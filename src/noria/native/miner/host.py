@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import Job
@@ -16,7 +18,6 @@ from noria.market.messages import (
     NativeOffer,
     Read,
     Refused,
-    Shape,
     Unit,
 )
 from noria.market.miner.admission import Declined, input_bytes
@@ -26,8 +27,9 @@ from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.gpus.devices import sizes_of
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.kept import KeptResults, Key
+from noria.native.miner.places import NO_MACHINE, Cluster, Place, Totals, lack, largest_shapes
 from noria.native.miner.runs import CallOrder, Runs, load_parts
-from noria.native.shapes import price_lack, shape_lack
+from noria.native.shapes import price_lack
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
@@ -49,7 +51,7 @@ class Host:
 
     def __init__(
         self,
-        machine: Machine,
+        machine: Machine | Cluster,
         settings: MachineSettings,
         uploads: UploadStore,
         kept: KeptResults,
@@ -57,7 +59,6 @@ class Host:
     ) -> None:
         self._machine = machine
         self._settings = settings
-        self._shapes = (Shape(settings.cores, settings.memory_bytes, sizes_of(settings.gpus)),)
         self._kept = kept
         self._members = members
         self.uploads = uploads
@@ -92,16 +93,17 @@ class Host:
 
     def status(self) -> dict[str, object]:
         """Return the totals and the activity for the RPC."""
-        calls = self._runs.running.values()
+        calls = [running for running in self._runs.running.values() if not running.is_waiting]
+        totals = Totals.of([place for place in self._places() if place.seconds > 0])
         return {
-            "cores": self._settings.cores,
-            "memoryBytes": self._settings.memory_bytes,
-            "pythons": self._machine.pythons,
+            "cores": totals.cores,
+            "memoryBytes": totals.memory_bytes,
+            "pythons": totals.pythons,
             "running": len(calls),
             "orphans": sum(not running.orders for running in calls),
             "reservedCores": self.load,
-            "gpus": len(self._settings.gpus),
-            "reservedGpus": len(self._runs.reserved_gpus),
+            "gpus": totals.gpus,
+            "reservedGpus": sum(call.gpus for call in self._runs.placed),
             "kept": len(self._kept.results),
             "keptBytes": self._kept.size,
         }
@@ -137,27 +139,42 @@ class Host:
         return expelled
 
     async def offer(self, account: Address, command: str) -> NativeOffer:
-        """Return the offer for a member."""
-        has_command = bool(command) and await asyncio.to_thread(self._machine.has_command, command)
+        """Return the offer for a member, or raise `Declined` if the miner expects no machine."""
         keys = [key for key, running in self._runs.running.items() if running.call.is_resumable]
         keys += [
             key for key, kept in self._kept.results.items() if kept.is_resumable and not kept.is_acknowledged
         ]
         units = [unit for requester, unit in keys if requester == account][:UNIT_NUMBERS_MAX]
         settings = self._settings
-        pythons = self._machine.pythons[:64]
-        storage_bytes = min(settings.storage_bytes, self.uploads.share_bytes)
+        if units:
+            # A kept result needs no time. A client that passed over this miner would pay for it again.
+            places = [replace(place, seconds=math.inf) for place in self._places()]
+        elif not (places := [place for place in self._places() if place.seconds > 0]):
+            raise Declined("machine", f"this miner {NO_MACHINE}")
+        has_command = bool(command) and await asyncio.to_thread(
+            any, (one.has_command(command) for one in places)
+        )
+        totals = Totals.of(places)
+        has_agents = isinstance(self._machine, Cluster)
         return NativeOffer(
-            settings.cores,
-            settings.memory_bytes,
-            storage_bytes,
-            pythons,
+            totals.cores,
+            totals.memory_bytes,
+            min(settings.storage_bytes, self.uploads.share_bytes),
+            totals.pythons,
             has_command,
             units,
-            shapes=self._shapes if settings.gpus else (),
-            gpus=len(settings.gpus),
-            gpu_cores=settings.gpu_cores if settings.gpus else 0,
+            shapes=largest_shapes(places) if totals.gpus or has_agents else (),
+            gpus=totals.gpus,
+            gpu_cores=settings.gpu_cores if totals.gpus else 0,
+            has_agents=has_agents,
         )
+
+    def _places(self) -> list[Place]:
+        machine = self._machine
+        if isinstance(machine, Cluster):
+            return machine.places()
+        own = self._settings
+        return [Place(own.cores, own.memory_bytes, machine.pythons, machine.has_command, sizes_of(own.gpus))]
 
     # ------------------------------------------------------------ orders
 
@@ -172,25 +189,16 @@ class Host:
             return Refused(
                 unit.number, "machine", f"a part of the input cannot be read: {type(error).__name__}"
             )
-        lack, input_id = await asyncio.to_thread(lambda: (self._lack(call), blob_id(b"".join(pieces))))
-        if lack:
-            return Refused(unit.number, "machine", f"this miner {lack}")
+        places = self._places()
+        problem, input_id = await asyncio.to_thread(lambda: (lack(places, call), blob_id(b"".join(pieces))))
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)
+        order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
+        problem = problem or price_lack(self._settings.gpu_cores, call)
+        if problem and not (order.is_known and isinstance(self._machine, Cluster)):
+            return Refused(unit.number, "machine", f"this miner {problem}")
         self._owners.add(assignment.record.id)
-        return CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
-
-    def _lack(self, call: Call) -> str:
-        """Return why this machine can never run a call; empty if it can. Reads the disk."""
-        settings = self._settings
-        if lack := shape_lack(self._shapes, call) or price_lack(settings.gpu_cores, call):
-            return lack
-        if call.python and call.python not in self._machine.pythons:
-            return f"has no Python {call.python}"
-        # A program with a path may be one of the call's files.
-        if call.command and "/" not in call.command[0] and not self._machine.has_command(call.command[0]):
-            return f"has no command {call.command[0][:100]!r}"[:400]
-        return ""
+        return order
 
     # ------------------------------------------------------------ results
 

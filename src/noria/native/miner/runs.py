@@ -24,6 +24,7 @@ from noria.native.calls import Call
 from noria.native.gpus.devices import choose_gpus, sizes_of
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.miner.kept import KeptResult, KeptResults, Key
+from noria.native.miner.places import Cluster, QueuedRun
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
@@ -48,6 +49,11 @@ class Running:
     run: Run | None = None
     is_stopped: bool = False
     log: LogBuffer = field(default_factory=LogBuffer)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it waits for a machine of the cluster."""
+        return isinstance(self.run, QueuedRun) and self.run.is_waiting
 
 
 @dataclass(slots=True, eq=False)
@@ -104,6 +110,12 @@ class CallOrder:
         return self.kept is not None and self.kept.is_paid
 
     @property
+    def is_waiting(self) -> bool:
+        """Whether the started call waits for a machine of the cluster."""
+        running = self.runs.running.get(self.key)
+        return running is not None and running.is_waiting
+
+    @property
     def note(self) -> str:
         """What the started call waits for."""
         running = self.runs.running.get(self.key)
@@ -124,7 +136,8 @@ class CallOrder:
         running = self.runs.running.get(self.key)
         if running is not None and self in running.orders:
             running.orders.remove(self)
-            if not running.orders and not (is_job_over and self.call.is_resumable):
+            may_continue = is_job_over and self.call.is_resumable and not running.is_waiting
+            if not running.orders and not may_continue:
                 self.runs.kill(self.key, "its order was cancelled")
 
     def mark_paid(self) -> None:
@@ -163,7 +176,7 @@ class CallOrder:
 
 
 class Runs:
-    """The calls on one machine. Use it from one event loop. The caller keeps `load` within the cores.
+    """A miner's calls. Use it from one event loop. Without a cluster, the caller bounds `load`.
 
     Attributes
     ----------
@@ -173,7 +186,7 @@ class Runs:
 
     def __init__(
         self,
-        machine: Machine,
+        machine: Machine | Cluster,
         settings: MachineSettings,
         uploads: UploadStore,
         kept: KeptResults,
@@ -197,9 +210,16 @@ class Runs:
             self.kill(key, "this miner is shutting down")
         await self._tasks.stop()
 
+    @property
+    def placed(self) -> list[Call]:
+        """The calls that have a share of a machine."""
+        return [running.call for running in self._reserved if not running.is_waiting]
+
     def load(self, *more: Call) -> int:
         """Return the reserved cores, or the number of cores whose share of the memory is reserved if more."""
-        calls = [*(running.call for running in self._reserved), *more]
+        calls = [*self.placed, *more]
+        if isinstance(self._machine, Cluster):
+            return sum(call.cores for call in calls)
         settings = self._settings
         memory_bytes = sum(call.memory_bytes for call in calls)
         return max(
@@ -213,6 +233,8 @@ class Runs:
 
     def free_gpus(self, call: Call) -> tuple[int, ...] | None:
         """Return the GPUs that a call would get now, or None if it must wait."""
+        if isinstance(self._machine, Cluster):
+            return ()
         return choose_gpus(sizes_of(self._settings.gpus), self.reserved_gpus, call) if call.gpus else ()
 
     def start(self, order: CallOrder, unit: OrderedUnit) -> None:
@@ -296,10 +318,12 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         log("native_call_started", requester=f"0x{key[0].hex()}", runs=what, cores=call.cores)
         folder = None if unit.folder is None else unit.folder.source
-        running.run = self._machine.start(
-            record.id, call, payload, folder, spool, running.log.write, running.gpus
-        )
-        del pieces, payload
+        common = record.id, call, payload, folder, spool, running.log.write
+        if isinstance(self._machine, Cluster):
+            running.run = self._machine.start(*common, key[0], lambda: bool(running.orders))
+        else:
+            running.run = self._machine.start(*common, running.gpus)
+        del pieces, payload, common
         outcome = asyncio.wrap_future(running.run)
         await asyncio.wait([outcome])
         if outcome.cancelled() or (outcome.exception() is not None and running.is_stopped):

@@ -1,0 +1,1 @@
+"""Native calls on agents. See `docs/reference/operate/native-agents.md`."""

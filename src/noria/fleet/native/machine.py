@@ -1,0 +1,134 @@
+"""Runs a miner's native calls on whichever of its machines fits them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria.fleet.miner.service import Fleet
+from noria.fleet.native.downloads import Downloads
+from noria.fleet.native.offers import need_of, place_of
+from noria.fleet.native.roster import Roster
+from noria.fleet.native.work import CallWork, FleetRun
+from noria.native.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
+from noria.native.machine import Machine
+from noria.native.miner.places import Cluster, Place, lack
+from noria.native.packages import Packages
+from noria.work.files.source import FolderSource
+from noria.work.units.logs import OnLog
+
+REVIEW_SECONDS: Final = 1.0
+UNFIT_SECONDS: Final = 60.0
+"""How long a call waits although no machine that is there or expected fits it."""
+DOWNLOAD_THREADS: Final = 16
+
+_log = structlog.get_logger(__name__)
+
+
+class FleetMachine(Cluster):
+    """The agents' jails and the miner's own. Use it from one event loop, which also runs `watch`.
+
+    Parameters
+    ----------
+    local
+        The miner's own jail, if it has one. Its creator closes it.
+    packages
+        Keeps the wheels for the agents.
+    storage_bytes
+        The limit for the new files of one call.
+    """
+
+    def __init__(
+        self, fleet: Fleet, local: Machine | None, roster: Roster, packages: Packages, storage_bytes: int
+    ) -> None:
+        self._fleet = fleet
+        self._local = local
+        self._roster = roster
+        self._put_bytes_max = min(storage_bytes, FOLDER_BYTES_MAX) + OUTPUT_BYTES_MAX
+        self._threads = ThreadPoolExecutor(DOWNLOAD_THREADS, "noria-wheels")
+        self._new_downloads = partial(Downloads, packages, self._threads)
+        self._fitted_at: dict[CallWork, float] = {}
+
+    def places(self) -> list[Place]:
+        """Return the machines that are there or can come."""
+        candidates = self._roster.candidates(self._fleet.snapshot())
+        return [place_of(each.offer, each.seconds, each.count) for each in candidates]
+
+    def start(
+        self,
+        owner: int,
+        call: Call,
+        payload: memoryview,
+        folder: FolderSource | None,
+        spool: Path,
+        on_log: OnLog,
+        account: bytes,
+        is_wanted: Callable[[], bool],
+    ) -> FleetRun:
+        """Queue a call, and return at once."""
+        offers = [each.offer for each in self._roster.candidates(self._fleet.snapshot())]
+        work = CallWork(
+            owner=owner,
+            account=account,
+            is_wanted=is_wanted,
+            call=call,
+            payload=payload,
+            folder=folder,
+            spool=spool,
+            on_log=on_log,
+            need=need_of(call, offers),
+            put_bytes_max=self._put_bytes_max,
+            local=self._local,
+            new_downloads=self._new_downloads,
+        )
+        work.run.withdraw = self._fleet.submit(work, work.finish)
+        self._fitted_at[work] = time.monotonic()
+        return work.run
+
+    def release(self, owner: int) -> None:
+        """End an owner's idle jails on this machine, from any thread. Agents end theirs after a minute."""
+        if self._local is not None:
+            self._local.release(owner)
+
+    def close(self) -> None:
+        """Stop all calls and downloads."""
+        for work in self._fitted_at:
+            work.run.stop()
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def watch(self) -> None:
+        """Keep the roster, and end the calls that wait in vain."""
+        while True:
+            try:
+                await asyncio.to_thread(self._roster.update, self._fleet.snapshot())
+            except OSError as error:
+                _log.warning("native_agents_unsaved", reason=str(error))
+            self._review()
+            await asyncio.sleep(REVIEW_SECONDS)
+
+    def _review(self) -> None:
+        now = time.monotonic()
+        candidates = self._roster.candidates(self._fleet.snapshot())
+        for work, fitted_at in list(self._fitted_at.items()):
+            run = work.run
+            fitting = (
+                each.seconds >= work.need.seconds and work.need.fits(each.offer) for each in candidates
+            )
+            if run.done():
+                del self._fitted_at[work]
+            elif run.is_waiting and not work.is_wanted():
+                run.withdraw()
+            elif not run.is_waiting or any(fitting):
+                self._fitted_at[work] = now
+            elif now - fitted_at >= UNFIT_SECONDS:
+                run.problem = (
+                    f"this miner {lack(self.places(), work.call) or 'has no machine that fits the call'}"
+                )
+                run.withdraw()

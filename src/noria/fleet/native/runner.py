@@ -1,0 +1,102 @@
+"""An agent's side of native calls: it runs them in its own jails, and returns the results."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from noria._core import MachineFailure
+from noria.fleet.agent.task import Task
+from noria.fleet.native.messages import PAYLOAD, Order
+from noria.fleet.native.outcomes import pack
+from noria.fleet.native.supplier import MinerSupplier
+from noria.native.machine import Ended, Machine, MachineSettings, Run
+from noria.native.packages import Packages
+from noria.work.files.source import ChunkUnavailable
+from noria.work.units.receipts import Status
+
+HOLD_SECONDS: Final = 2.0
+"""How long a failure waits. A batch system signals the call as well as the agent, which then drops it."""
+NOTE_SECONDS: Final = 0.5
+
+
+class NativeRunner:
+    """Implements `noria.fleet.agent.task.Runner`. Creating and closing it block.
+
+    Raises
+    ------
+    JailUnavailable, ValueError
+        As `noria.native.machine.Machine` does.
+    """
+
+    def __init__(self, settings: MachineSettings, package_bytes: int) -> None:
+        self._supplier = MinerSupplier()
+        self._machine = Machine(
+            settings, Packages(settings.folder / "packages", package_bytes, self._supplier)
+        )
+        self._spools = (settings.folder / f"spool-{number}" for number in itertools.count())
+
+    def close(self) -> None:
+        """End all jails."""
+        self._machine.close()
+
+    async def run(self, task: Task) -> bytes:
+        """Run one attempt of a call, and return its `Outcome`."""
+        order = msgspec.msgpack.decode(task.body, type=Order)
+        payload = await task.read(PAYLOAD, order.payload_bytes) if order.payload is None else order.payload
+        folder = None
+        if order.folder is not None:
+            task.note = "fetching the call's files"
+            room = self._machine.settings.storage_bytes
+            folder = await task.folder(order.folder, order.manifest_bytes, bytes_max=room)
+            task.note = ""
+        spool = next(self._spools)
+        owner = task.session, order.owner
+        self._supplier.loop = asyncio.get_running_loop()
+        run = self._machine.start(owner, order.call, memoryview(payload), folder, spool, task.log, task.gpus)
+        self._supplier.tasks[run.stopping] = task
+        del payload
+        try:
+            report, has_file = await asyncio.to_thread(pack, await _held(run, task), spool)
+            if has_file:
+                await task.put(spool)
+            return report
+        except ChunkUnavailable:
+            task.distrust_files()
+            raise
+        finally:
+            del self._supplier.tasks[run.stopping]
+            with suppress(OSError):
+                await asyncio.to_thread(spool.unlink)
+
+
+async def follow(run: Run, on_note: Callable[[str], None]) -> Ended:
+    """Return a call's result. If cancelled, stop it, and wait until its share of the machine is free."""
+    ended = asyncio.wrap_future(run)
+    try:
+        while not ended.done():
+            await asyncio.wait([ended], timeout=NOTE_SECONDS)
+            on_note(run.note)
+    except asyncio.CancelledError:
+        run.stop()
+        await asyncio.gather(ended, return_exceptions=True)
+        raise
+    if ended.cancelled():
+        raise MachineFailure("the machine has stopped the call")
+    return ended.result()
+
+
+async def _held(run: Run, task: Task) -> Ended:
+    try:
+        ended = await follow(run, lambda note: setattr(task, "note", note))
+    except MachineFailure:
+        await asyncio.sleep(HOLD_SECONDS)
+        raise
+    if ended.status is Status.FAILED or ended.has_raised:
+        await asyncio.sleep(HOLD_SECONDS)
+    return ended

@@ -1,0 +1,155 @@
+"""Where a miner runs native calls: on its own machine, or on any of a cluster's."""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.market.messages import Shape
+from noria.native.calls import Call
+from noria.native.machine import Run
+from noria.native.shapes import shortfalls
+from noria.work.files.source import FolderSource
+from noria.work.units.logs import OnLog
+
+TRANSFER_SECONDS: Final = 60
+"""The part of an allocation that is set aside for a call's files and checkpoint."""
+INSTALL_SECONDS: Final = 240
+REASON_LENGTH_MAX: Final = 400
+NO_MACHINE: Final = "has no machine for native calls: its owner can start `noria agent --native`"
+
+
+class QueuedRun(Run):
+    """A call that waits for a machine, and does so again if it loses one."""
+
+    @property
+    @abstractmethod
+    def is_waiting(self) -> bool:
+        """Whether no machine has the call."""
+
+
+class Cluster(ABC):
+    """Takes the place of a `noria.native.machine.Machine`, and reserves each call's share itself."""
+
+    @abstractmethod
+    def places(self) -> list[Place]:
+        """Return the machines that are there or can come."""
+
+    @abstractmethod
+    def start(
+        self,
+        owner: int,
+        call: Call,
+        payload: memoryview,
+        folder: FolderSource | None,
+        spool: Path,
+        on_log: OnLog,
+        account: bytes,
+        is_wanted: Callable[[], bool],
+    ) -> QueuedRun:
+        """Queue a call. It gets a machine only while `is_wanted`, which any thread may call."""
+
+    @abstractmethod
+    def release(self, owner: int) -> None:
+        """End the idle jails of an owner."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """One machine that is there or can come. A call cannot span two.
+
+    Attributes
+    ----------
+    has_command
+        May read the disk.
+    gpus
+        The memory of each GPU.
+    seconds
+        How long the machine stays; 0 if it has gone for good, but results from it may still be kept.
+    count
+        How many such machines add to the miner's totals.
+    """
+
+    cores: int
+    memory_bytes: int
+    pythons: Sequence[str]
+    has_command: Callable[[str], bool]
+    gpus: tuple[int, ...] = ()
+    seconds: float = math.inf
+    count: int = 1
+
+    @property
+    def shape(self) -> Shape:
+        """What clients learn of it."""
+        seconds = 0 if self.seconds > 2**32 else max(1, int(self.seconds) - TRANSFER_SECONDS)
+        return Shape(self.cores, self.memory_bytes, self.gpus, seconds)
+
+    def lacks(self, call: Call) -> list[str]:
+        """Return the reasons why this machine can never run a call."""
+        reasons = shortfalls(Shape(self.cores, self.memory_bytes, self.gpus), call)
+        if call.python and call.python not in self.pythons:
+            reasons.append(f"has no Python {call.python}")
+        # A program with a path may be one of the call's files.
+        if call.command and "/" not in call.command[0] and not self.has_command(call.command[0]):
+            reasons.append(f"has no command {call.command[0][:100]!r}")
+        if call.seconds + spare_seconds(call) > self.seconds:
+            longest = max(0, int(self.seconds) - spare_seconds(call))
+            reasons.append(f"allows a time limit of {longest:,} s, not {call.seconds:,} s")
+        return reasons
+
+
+@dataclass(frozen=True, slots=True)
+class Totals:
+    """What a miner's machines have together, and at least what the largest that can come has."""
+
+    cores: int
+    memory_bytes: int
+    gpus: int
+    pythons: list[str]
+
+    @classmethod
+    def of(cls, places: Sequence[Place]) -> Totals:
+        """Add up machines."""
+
+        def total(amount: Callable[[Place], int]) -> int:
+            together = sum(amount(place) * place.count for place in places)
+            return min(max([together, *map(amount, places)]), 2**53)
+
+        return cls(
+            cores=total(lambda place: place.cores),
+            memory_bytes=total(lambda place: place.memory_bytes),
+            gpus=total(lambda place: len(place.gpus)),
+            pythons=list(dict.fromkeys(version for place in places for version in place.pythons))[:64],
+        )
+
+
+def largest_shapes(places: Sequence[Place]) -> tuple[Shape, ...]:
+    """Return up to 64 shapes. Of the machines of one size, that which stays longest counts."""
+    by_time = sorted(places, key=lambda place: place.seconds)
+    shapes = {(len(each.gpus), each.cores, each.memory_bytes, each.gpus): each.shape for each in by_time}
+    return tuple(shapes[size] for size in sorted(shapes, reverse=True)[:64])
+
+
+def spare_seconds(call: Call) -> int:
+    """Return the time that a machine must have left beyond a call's limit."""
+    return TRANSFER_SECONDS + INSTALL_SECONDS * bool(call.packages)
+
+
+def lack(places: Sequence[Place], call: Call) -> str:
+    """Return what the closest machine lacks for a call; empty if one fits. May read the disk."""
+    places = [place for place in places if place.seconds > 0]
+    if not places:
+        return NO_MACHINE
+
+    def coverage(place: Place) -> tuple[float, ...]:
+        return min(place.cores, call.cores), min(place.memory_bytes, call.memory_bytes), place.seconds
+
+    reasons = min((place.lacks(call) for place in sorted(places, key=coverage, reverse=True)), key=len)
+    if not reasons:
+        return ""
+    where = "" if len(places) == 1 else ", on the machine that fits best"
+    return ", ".join(reasons)[: REASON_LENGTH_MAX - len(where)] + where
