@@ -92,7 +92,8 @@ class NodeCollector(Collector):
 
 async def render(node: FullNode) -> tuple[str, bytes]:
     """Return the content type and the text of all node and process metrics."""
-    market = [] if node.market is None else await market_metrics(node.market, None)
+    fleet = None if node.fleet is None else node.fleet.fleet.snapshot()
+    market = [] if node.market is None else await market_metrics(node.market, fleet)
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node, market))
     ProcessCollector(registry=registry)

@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from noria.cli.mining.events import print_event
+from noria.cli.mining.sharing import HoursOption, WhenIdleOption
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.quantities import parse_memory, parse_seconds
 from noria.fleet.tickets import CORES_MAX
@@ -28,7 +29,10 @@ def agent(
     *,
     ticket: Annotated[Path, typer.Option(metavar="FILE", help="The file from `noria miner ticket`.")],
     cores: Annotated[
-        int, typer.Option(min=0, max=CORES_MAX, help="Units to run in parallel; 0 uses all cores.")
+        int,
+        typer.Option(
+            min=0, max=CORES_MAX, help="Units to run in parallel; 0 uses all cores, up to one per GiB."
+        ),
     ] = 0,
     memory: Annotated[
         str | None, typer.Option(metavar="SIZE", help="Memory to lend, such as 64GiB.", show_default="all")
@@ -48,6 +52,8 @@ def agent(
     name: Annotated[
         str | None, typer.Option(help="Name in `noria miner status`.", show_default="the host name")
     ] = None,
+    hours: HoursOption = None,
+    when_idle: WhenIdleOption = None,
     json_output: JsonOption = False,
 ) -> None:
     """Lend this machine to a miner.
@@ -66,6 +72,8 @@ def agent(
         lifetime_seconds=None if lifetime is None else parse_seconds(lifetime, "--lifetime"),
         idle_seconds=None if idle_exit is None else parse_seconds(idle_exit, "--idle-exit"),
         name=name,
+        hours=hours,
+        when_idle=bool(when_idle),
     )
     configure_logging("warning")
     serve_agent(settings, partial(print_event, as_json=json_output))

@@ -19,8 +19,9 @@ from noria.fleet.messages import SANDBOX, Offer
 from noria.fleet.tickets import CORES_MAX, Ticket, read_ticket
 from noria.operate.miner.events import Event, EventReporter
 from noria.primitives.errors import BadArgument
+from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.limits import total_cores, total_memory_bytes
-from noria.primitives.machine.priority import job_niceness
+from noria.primitives.machine.share import UNIT_BYTES, check_share
 from noria.primitives.text import one_line
 from noria.work.folders import compiled_folder
 from noria.work.workers import WorkerPool
@@ -35,11 +36,13 @@ class AgentSettings:
     ticket
         The ticket's file.
     cores
-        Units to run in parallel; 0 for all cores.
+        Units to run in parallel; 0 for all cores, but at most one per GiB.
     folder, cache
         The folders for temporary files and for compiled code. Agents may share both.
     lifetime_seconds, idle_seconds
         The agent leaves after this time in all, or without work.
+    hours, when_idle
+        When the agent works; see `check_share`.
     """
 
     ticket: Path
@@ -50,6 +53,8 @@ class AgentSettings:
     lifetime_seconds: int | None = None
     idle_seconds: int | None = None
     name: str | None = None
+    hours: str | None = None
+    when_idle: bool = False
 
 
 def serve_agent(settings: AgentSettings, on_event: Callable[[Event], None]) -> None:
@@ -74,13 +79,22 @@ async def _serve(ticket: Ticket, settings: AgentSettings, reporter: EventReporte
     cache = _writable(settings.cache or agent_cache(), "--cache")
     if cache.is_relative_to(compiled_folder().resolve()):
         raise BadArgument(f"nodes run the machine code in {cache} beside their keys: choose another --cache")
+    share = check_share(None, settings.hours, settings.when_idle)
+    if settings.when_idle:
+        await asyncio.to_thread(is_idle)
+    # A batch system may grant a little less than it was asked for, which must not waste the allocation.
+    memory_bytes = min(settings.memory_bytes or total_memory_bytes(), total_memory_bytes())
+    if memory_bytes < (settings.memory_bytes or 0):
+        reporter.warn(
+            f"--memory is above this process's limit, so the agent lends {memory_bytes >> 20:,} MiB"
+        )
     offer = Offer(
         name=one_line(settings.name or socket.gethostname())[:64],
-        cores=settings.cores or min(total_cores(), CORES_MAX),
-        memory_bytes=settings.memory_bytes or total_memory_bytes(),
+        cores=settings.cores or min(total_cores(), max(1, memory_bytes // UNIT_BYTES), CORES_MAX),
+        memory_bytes=memory_bytes,
     )
     async with AsyncExitStack() as stack:
-        pool = WorkerPool(offer.cores, cache=cache, niceness=job_niceness())
+        pool = WorkerPool(offer.cores, cache=cache, niceness=share.niceness)
         stack.push_async_callback(asyncio.to_thread, pool.close, cancel_queued=True, stop_running=True)
         runners: dict[str, Runner] = {SANDBOX: SandboxRunner(pool, offer)}
         agent = Agent(
@@ -90,6 +104,7 @@ async def _serve(ticket: Ticket, settings: AgentSettings, reporter: EventReporte
             folder,
             lifetime_seconds=settings.lifetime_seconds,
             idle_seconds=settings.idle_seconds,
+            availability=share.availability,
             on_event=lambda text: reporter.report("agent", text, message=text),
         )
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
