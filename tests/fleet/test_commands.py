@@ -4,9 +4,10 @@ import json
 
 import pytest
 
-from noria.fleet.tickets import Tickets, read_ticket
+from noria.fleet.tickets import Tickets, read_ticket, write_ticket
 from noria.operate.miner.agents import fleet_status
 from noria.operate.network.group.folder import Member, load_member, save_member
+from noria.work.folders import compiled_folder
 from tests.cli.command import assert_one_line_error, noria_here
 
 pytestmark = pytest.mark.slow
@@ -49,12 +50,21 @@ def test_a_ticket_is_issued_listed_and_revoked(capsys, tickets, tmp_path):
         ("mine --agents 0 --enclave --no-bond", "--agents needs a bonded miner"),
         ("network up --agents 0 --agents-host vm", "not an IP address"),
         ("network up --agents 0 --no-agents", "contradicts"),
+        ("agent --ticket absent", "absent cannot be read"),
+        ("agent --ticket noria-data/fleet/addresses", "no intact ticket"),
+        ("agent --ticket absent --memory 64", "--memory"),
         ("node --agents 0", "needs a miner"),
     ],
 )
 def test_a_mistake_gets_one_line_and_no_ticket(capsys, tickets, line, message):
     assert_one_line_error(noria_here(capsys, *line.split()), 2, message)
     assert tickets.all() == []
+
+
+def test_an_agent_refuses_the_cache_of_nodes_and_a_folder_that_is_a_file(capsys, tickets, tmp_path):
+    write_ticket(tmp_path / "t", tickets.issue())
+    for option, message in (("--cache", compiled_folder()), "beside their keys"), (("--dir", "t"), "--dir"):
+        assert_one_line_error(noria_here(capsys, "agent", "--ticket", "t", *option), 2, message)
 
 
 def test_two_miners_are_never_confused(capsys, tickets, tmp_path):

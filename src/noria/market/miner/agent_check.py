@@ -20,8 +20,7 @@ from noria.bindings.court.values import Answer
 from noria.market.miner import self_check
 from noria.market.miner.pause import Pause, describe_result
 from noria.market.miner.units import FinishedUnit, OrderedUnit
-from noria.work.pool.fresh_worker import CANNOT_RUN
-from noria.work.workers import PoolClosed, UnitFuture, UnitPool
+from noria.work.workers import UnitFuture, UnitPool
 
 INPUT_BYTES_MAX: Final = 256 << 20
 """For the inputs of all samples that wait."""
@@ -67,6 +66,7 @@ class AgentCheck:
         self._pause = pause
         self._samples: dict[str, _Sample] = {}
         self._spent_seconds: dict[str, float] = {}
+        self._turn_seconds = 0.0
         self._due: set[str] = set()
         self._unsigned: dict[OrderedUnit, str] = {}
         self._has_sample = asyncio.Event()
@@ -138,14 +138,16 @@ class AgentCheck:
         self._has_sample.set()
 
     async def _check(self, ticket: str) -> None:
+        # A new or idle ticket has no claim to the time that others have used.
+        self._turn_seconds = max(self._turn_seconds, self._spent_seconds.get(ticket, 0))
         begun = time.monotonic()
         try:
             await self._compare(ticket, self._samples.pop(ticket))
-        except (*CANNOT_RUN, PoolClosed) as error:
-            # The ticket's next result replaces the sample.
+        except Exception as error:
+            # No unit may end the checks. The ticket's next result replaces the sample.
             self._due.add(ticket)
             _log.warning("agent_check_skipped", ticket=ticket, reason=str(error))
-        self._spent_seconds[ticket] = self._spent_seconds.get(ticket, 0) + time.monotonic() - begun
+        self._spent_seconds[ticket] = self._turn_seconds + time.monotonic() - begun
 
     async def _compare(self, ticket: str, sample: _Sample) -> None:
         unit = sample.reported.unit

@@ -105,6 +105,7 @@ class UnitScheduler:
         self._pause = context.pause
         self._on_unit_done = on_unit_done
         self._self_check = self_check
+        self._agent_check = context.agent_check
         self._batch_cores = context.batch_cores
         self._cluster = None if cluster is None else ClusterLoad(has_batch=context.batch_cores > 0)
         self.cores_per_member = context.cores_per_member
@@ -507,6 +508,8 @@ class UnitScheduler:
         unit.future = future
         if self._self_check and job is None and unit not in self._model_units and self._self_check.draw():
             unit.repeat = partial(self._self_check.repeat, source, data, unit.fuel_limit, folder=folder)
+        if self._agent_check is not None:
+            self._agent_check.watch(unit, future, can_repeat=unit not in self._model_units)
         future.add_done_callback(lambda done: self._on_future_done(unit, done))
         try:
             self._lane(unit.assignment).pool.put(future, is_bounded=True)
