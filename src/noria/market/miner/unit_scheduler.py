@@ -505,6 +505,7 @@ class UnitScheduler:
         )
         if self.models is not None and unit in self._model_units:
             future.reuse = self.models.reuse(unit.assignment.job.requester, source.id, data)
+        future.account = unit.assignment.job.requester
         unit.future = future
         if self._self_check and job is None and unit not in self._model_units and self._self_check.draw():
             unit.repeat = partial(self._self_check.repeat, source, data, unit.fuel_limit, folder=folder)
