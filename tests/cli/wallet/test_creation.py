@@ -58,6 +58,7 @@ WITHOUT_WALLET = {
     *("account new", "account list", "account import", "mine", "agent", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
     *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
+    "miner test-batch",
     *("miner oracle status", "miner oracle leave", "miner oracle join"),
     *("enclave check", "enclave build", "enclave list", "enclave verify"),
     *("network status", "network down", "network logs", "network kill-node", "network partition"),

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from noria.bindings.market.calls import update_call, wake_call
-from noria.cli.mining import seat, ticket
+from noria.cli.mining import batch, seat, ticket
 from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
@@ -55,6 +55,7 @@ from noria.primitives.types import Address
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
 app.add_typer(ticket.app)
+app.add_typer(batch.app)
 
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 

@@ -11,6 +11,8 @@ import structlog
 
 from noria.chain.certificate_checker import CheckState
 from noria.consensus.blocks import decode_block
+from noria.fleet.batch.profiles import capacity
+from noria.fleet.batch.scaler import Scaler
 from noria.fleet.messages import Offer
 from noria.fleet.miner.pool import FleetPool
 from noria.fleet.miner.service import Fleet
@@ -24,6 +26,7 @@ from noria.network.peer_lists import socket_of
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.lasting_ports import listen_on_free_port
+from noria.node.services.batch import load_profiles, start_scaler
 from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import PRIVATE, write_atomically
@@ -63,6 +66,9 @@ class FleetService:
     ) -> None:
         self._node = node
         self._miner = miner
+        self.profiles = load_profiles(node.config)
+        self.batch_cores = capacity(self.profiles)
+        self._scaler: Scaler | None = None
         self.tickets = Tickets(node.folder.fleet)
         share = node.config.share()
         own = Offer(name="this machine", cores=workers, memory_bytes=share.memory_bytes)
@@ -82,12 +88,15 @@ class FleetService:
         try:
             node.folder.fleet.mkdir(0o700, exist_ok=True)
             seed = await asyncio.to_thread(NodeFolder(node.folder.fleet).seed)
-            await self.fleet.start(seed, (_listening_address(node.config, self.tickets),))
+            listen = _listening_address(node.config, self.tickets)
+            await self.fleet.start(seed, (listen,))
         except (ListenFailed, OSError) as error:
             raise InvalidConfiguration(f"agents: {error}; check --agents and --agents-host") from None
-        addresses = sorted(self.fleet.addresses, key=_reach, reverse=True)
+        addresses = best_first(self.fleet.addresses)
         await asyncio.to_thread(self.tickets.publish, addresses)
         _log.info("agents_listening", addresses=addresses)
+        if self.profiles:
+            self._scaler = start_scaler(node, self.profiles, self.fleet, self.tickets, listen)
         self._tasks.spawn(self.check.run())
         self._tasks.spawn(self._keep_records())
 
@@ -114,6 +123,7 @@ class FleetService:
             "waitingUnits": sum(each.count for each in snapshot.waiting),
             "checkedUnits": self.check.checked,
             "dropped": snapshot.dropped,
+            "batch": [] if self._scaler is None else self._scaler.status,
         }
 
     async def _stop(self) -> None:
@@ -162,6 +172,11 @@ def _listening_address(config: NodeConfig, tickets: Tickets) -> str:
         with listen_on_free_port("127.0.0.1") as free:
             port = free.getsockname()[1]
     return f"/ip{ip_address(host).version}/{host}/tcp/{port}"
+
+
+def best_first(addresses: list[str]) -> list[str]:
+    """Sort multiaddresses so that those which most machines reach come first."""
+    return sorted(addresses, key=_reach, reverse=True)
 
 
 def _reach(address: str) -> int:

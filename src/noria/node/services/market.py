@@ -168,6 +168,7 @@ async def start_market(
         models=models,
         pause=pause,
         cluster=None if node.fleet is None else node.fleet.pool,
+        batch_cores=0 if node.fleet is None else node.fleet.batch_cores,
         agent_check=None if node.fleet is None else node.fleet.check,
         native=native,
         gets_logs=partial(gets_logs, node),

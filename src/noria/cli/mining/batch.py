@@ -1,0 +1,55 @@
+"""``noria miner test-batch``: tries the settings for a batch system."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from noria.cli.mining.account import ConfigOption, DirOption, named_folder
+from noria.cli.shared.command import command
+from noria.cli.shared.output import Output, note
+from noria.cli.shared.quantities import parse_seconds
+from noria.node.config import PORT_MAX
+from noria.node.logs import configure_logging
+
+app = typer.Typer()
+
+FileArgument = Annotated[
+    Path | None, typer.Argument(help="The TOML file of batch settings.", show_default="the miner's")
+]
+PortOption = Annotated[
+    int | None,
+    typer.Option(metavar="PORT", min=0, max=PORT_MAX, help="Port for the agent.", show_default="the miner's"),
+]
+HostOption = Annotated[
+    str | None, typer.Option(metavar="IP", help="Listening address.", show_default="the miner's, or all")
+]
+
+
+@command(
+    app, "test-batch", examples=["noria miner test-batch", "noria miner test-batch batch.toml --agents 30401"]
+)
+async def try_batch(
+    file: FileArgument = None,
+    name: Annotated[str | None, typer.Option(help="Try only the table with this name.")] = None,
+    timeout: Annotated[str, typer.Option(metavar="TIME", help="Longest wait for one step.")] = "15min",
+    agents: PortOption = None,
+    agents_host: HostOption = None,
+    folder: DirOption = None,
+    config: ConfigOption = None,
+) -> Output:
+    """Submit one batch job, run a unit there, and name the step that fails.
+
+    The miner need not run, and no money moves.
+    """
+    from noria.operate.miner.batch_trial import find_site, try_profiles
+
+    seconds = parse_seconds(timeout, "--timeout")
+    site = find_site(file, named_folder(folder, config), agents_host, agents)
+    # The steps report everything that the log would.
+    configure_logging("error", stream=io.StringIO())
+    warnings = await try_profiles(site, name, seconds, note)
+    return Output(f"batch jobs work: {', '.join(warnings)}", {"passed": list(warnings), "warnings": warnings})

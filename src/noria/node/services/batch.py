@@ -1,0 +1,108 @@
+"""Lets a miner submit agents to batch systems."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from noria.fleet.batch.profiles import InvalidProfile, Profile, read_profiles, require_parsl
+from noria.fleet.batch.scaler import Scaler
+from noria.fleet.miner.service import Fleet
+from noria.fleet.tickets import Tickets
+from noria.node.config import NodeConfig
+from noria.node.errors import InvalidConfiguration
+from noria.primitives.disk.files import PRIVATE, write_atomically
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+
+SITE: Final = "batch-site.json"
+STOP_SECONDS: Final = 5.0
+
+
+class Site(msgspec.Struct, frozen=True):
+    """What ``noria miner test-batch`` needs to know about a miner, however that was configured.
+
+    Attributes
+    ----------
+    file, folder
+        The profiles' file, and the default folder for jobs.
+    host, port
+        Where the miner listens for agents.
+    keys
+        Its secret paths.
+    native_options
+        The options that give an agent's jail the same folders and Pythons as the miner's.
+    """
+
+    file: str
+    folder: str
+    host: str
+    port: int
+    keys: tuple[str, ...]
+    native_options: tuple[str, ...] = ()
+
+    def complete(self, profile: Profile) -> Profile:
+        """Add to a profile what it inherits from the miner."""
+        options = (*(self.native_options if profile.native else ()), *profile.agent_options)
+        return replace(profile, folder=profile.folder or Path(self.folder), agent_options=options)
+
+
+def read_site(fleet_folder: Path) -> Site | None:
+    """Return the settings with which a miner last used a batch system, if it did."""
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        return msgspec.json.decode((fleet_folder / SITE).read_bytes(), type=Site)
+    return None
+
+
+def load_profiles(config: NodeConfig) -> tuple[Profile, ...]:
+    """Return a node's profiles, or raise `InvalidConfiguration`."""
+    if config.batch is None:
+        return ()
+    try:
+        require_parsl()
+        profiles = read_profiles(config.batch)
+    except InvalidProfile as error:
+        raise InvalidConfiguration(f"batch: {error}") from None
+    if not config.native and any(profile.native for profile in profiles):
+        raise InvalidConfiguration(f"batch: {config.batch} has `native = true`: remove it, or add --native")
+    return profiles
+
+
+def start_scaler(
+    node: FullNode, profiles: Sequence[Profile], fleet: Fleet, tickets: Tickets, listen: str
+) -> Scaler:
+    """Scale until the node's ``signers`` close, or raise `InvalidConfiguration`.
+
+    `listen` is the multiaddress of the port for agents.
+    """
+    config = node.config
+    assert config.batch is not None
+    secrets = (config.miner_account_keystore, config.miner_keystore, config.password_file)
+    keys = [path.absolute() for path in secrets if path is not None]
+    folder = tickets.folder.absolute() / "batch"
+    _, _, host, _, port = listen.split("/")
+    options = (
+        *(f"--native-path={path}" for path in config.native_paths),
+        *(f"--native-python={path}" for path in config.native_pythons),
+    )
+    site = Site(str(config.batch.absolute()), str(folder), host, int(port), tuple(map(str, keys)), options)
+    try:
+        write_atomically(tickets.folder / SITE, msgspec.json.encode(site), sync="nothing", mode=PRIVATE)
+        scaler = Scaler(list(map(site.complete, profiles)), fleet, tickets, folder, keys)
+    except (InvalidProfile, OSError) as error:
+        raise InvalidConfiguration(f"batch: {error}") from None
+    stop = threading.Event()
+    # A batch system that hangs must not keep the node from stopping.
+    thread = threading.Thread(target=scaler.run, args=(stop,), name="batch", daemon=True)
+    thread.start()
+    node.signers.push_async_callback(asyncio.to_thread, thread.join, STOP_SECONDS)
+    node.signers.callback(stop.set)
+    return scaler

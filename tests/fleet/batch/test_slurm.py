@@ -1,0 +1,160 @@
+"""Real miners, agents and commands on a real Slurm."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from PIL import Image
+
+from noria import Executor
+from noria.fleet.batch.queue import Queue
+from noria.fleet.tickets import Tickets
+from noria.node.devnet.settings import change_settings
+from noria.operate.miner.agents import fleet_folder
+from tests.cli.command import assert_one_line_error, file_with, noria
+from tests.cli.market_network import User
+from tests.client.runtime import python_runtime
+from tests.fleet.batch.slurm import missing, private_slurm
+from tests.fleet.batch.tables import table
+from tests.node.networks import make_quick_network, started, wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+ROOT = Path(__file__).parents[3]
+SECONDS = 300
+QUICK = {"cores": 1, "wait": "0s", "poll": "1s", "idle": "5s"}
+
+
+@pytest.fixture(scope="module")
+def daemons():
+    if problem := missing():
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(problem)
+    with private_slurm() as slurm:
+        yield slurm
+
+
+@pytest.fixture
+def slurm(daemons):
+    yield daemons
+    daemons.clear()
+
+
+@contextmanager
+def miners(folder, count, **changes):
+    """Run a network whose first miner has only the cores of batch jobs."""
+
+    def make():
+        network = make_quick_network(folder / "network", count)
+        file = file_with(folder / "batch.toml", table(**QUICK | changes))
+        settings = {"agents": 0, "agents_host": "127.0.0.1", "agents_only": True, "batch": str(file)}
+        change_settings(replace(network, nodes=network.nodes[:1]), settings)
+        return network
+
+    python_runtime()
+    with started(make) as network:
+        wait_for("the fleet", lambda: status(network)["batch"], SECONDS)
+        yield network
+
+
+def status(network):
+    return json.loads((fleet_folder(network.folder) / "status.json").read_text())
+
+
+def trial(folder, *words, **changes):
+    file = file_with(folder / "batch.toml", table(folder=str(folder / "jobs"), **QUICK | changes))
+    home = dict.fromkeys(("XDG_DATA_HOME", "XDG_STATE_HOME"), str(folder))
+    return noria("miner", "test-batch", file, "--agents-host", "127.0.0.1", *words, environment=home)
+
+
+def test_the_readme_runs_on_agents_that_come_are_preempted_and_go(slurm, tmp_path):
+    def two_are_busy():
+        return [agent["busyCores"] for agent in status(network)["agents"]] == [1, 1]
+
+    code = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
+    # Each job needs a node of its own, and neither agent may finish the work before the other has begun.
+    meet = f"cd {tmp_path}; touch $SLURMD_NODENAME; until [ -e n1 -a -e n2 ]; do sleep 0.1; done"
+    with miners(tmp_path, 2, jobs_max=2, memory="16 GiB", setup=meet) as network:
+        assert (status(network)["agents"], slurm.jobs()) == ([], [])
+        command = [sys.executable, file_with(tmp_path / "fractal.py", code)]
+        with subprocess.Popen(
+            command, cwd=tmp_path, env=os.environ | User(network, tmp_path).environment
+        ) as script:
+            try:
+                wait_for("two busy agents", two_are_busy, SECONDS, pause=0.05)
+                lost, _ = slurm.jobs()
+                slurm.preempt(lost)
+                assert script.wait(SECONDS) == 0
+            finally:
+                script.kill()
+        assert slurm.field(lost, "State") == "PREEMPTED"
+        wait_for("no jobs", lambda: status(network)["batch"] == ["slurm: 0 of at most 2 jobs"], SECONDS)
+        shown = json.loads(noria("miner", "status", "--dir", network.folder).stdout)["fleet"]
+        assert (shown["agents"], shown["batch"]) == ([], ["slurm: 0 of at most 2 jobs"])
+        assert Tickets(fleet_folder(network.folder)).all() == []
+        slurm.wait(lambda: not slurm.jobs())
+
+        tried = noria("miner", "test-batch", "--dir", network.folder)
+        assert tried.stdout == "batch jobs work: slurm\n", tried
+        assert "can read the miner's keys" in tried.stderr
+    with Image.open(tmp_path / "fractal.png") as ours, Image.open(ROOT / "docs/images/fractal.png") as right:
+        assert ours.tobytes() == right.tobytes()
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"setup": "modul load python"}, ["'setup' failed", "modul: command not found"]),
+        ({"options": ["--partition=none"]}, ["'submit' failed", "invalid partition"]),
+        pytest.param(
+            {"command": ["/absent/noria"]}, ["'join' failed", "No such file"], marks=pytest.mark.soak
+        ),
+    ],
+)
+def test_the_trial_names_the_failing_step(slurm, tmp_path, changes, words):
+    assert_one_line_error(trial(tmp_path, **changes), 1, *words)
+    assert slurm.jobs() == []
+
+
+def test_the_trial_cancels_a_job_that_does_not_start(slurm, tmp_path):
+    done = trial(tmp_path, "--timeout", "1s", options=["--hold"])
+    assert_one_line_error(done, 1, "'start' failed", "still waiting")
+    assert slurm.jobs() == []
+
+
+def test_a_job_that_slurm_has_forgotten_has_ended(slurm):
+    with closing(Queue()) as queue:
+        assert queue.states("slurm", ["999999"]) == ["ended"]
+
+
+@pytest.mark.soak
+def test_a_wrong_setup_pauses_the_miners_submissions(slurm, tmp_path):
+    with miners(tmp_path, 1, setup="modul load python", jobs_max=1) as network:
+        code = "import noria\nwith noria.Executor('2 NOR', replicas=1) as e: e.submit(abs, 1).result()"
+        variables = os.environ | User(network, tmp_path).environment
+        done = subprocess.run(
+            [sys.executable, "-c", code], env=variables, capture_output=True, text=True, timeout=SECONDS
+        )
+        assert "batch system cannot supply" in done.stderr
+        assert re.search("paused for .* 3 jobs .* modul: command not found", status(network)["batch"][1])
+
+
+@pytest.mark.soak
+def test_an_agent_leaves_before_its_time_limit_and_is_replaced(slurm, tmp_path, monkeypatch):
+    with miners(tmp_path, 1, time="1m", idle="1h", jobs_max=1) as network:
+        for name, value in User(network, tmp_path).environment.items():
+            monkeypatch.setenv(name, value)
+        with Executor("2 NOR", replicas=1, progress=False) as executor:
+            assert executor.submit(abs, -1).result(SECONDS) == 1
+            [job] = slurm.jobs()
+            slurm.wait(lambda: not slurm.jobs())
+            assert [slurm.field(job, name) for name in ("State", "TimeLimit", "Requeue")] == [
+                "COMPLETED",
+                "1:00",
+                "0",
+            ]
+            assert executor.submit(abs, -2).result(SECONDS) == 2
