@@ -26,7 +26,7 @@ def test_every_check_has_a_name_and_a_result(tmp_path: Path) -> None:
     port = free_port()
     results = doctor.run_checks(data_dir=tmp_path / "not" / "yet", ports=[port])
     assert [result.name for result in results] == [
-        "versions", "clock", f"port {port}", "disk", "memory", "open files", "processor", "jail",
+        "versions", "clock", f"port {port}", "disk", "memory", "open files", "processor", "jail", "gpus",
     ]  # fmt: skip
     by_name = {result.name: result for result in results}
     assert by_name["versions"].status == "ok", by_name["versions"].detail

@@ -16,9 +16,8 @@ def shapes_of(offer: NativeOffer) -> Sequence[Shape]:
 def shape_lack(shapes: Sequence[Shape], call: Call) -> str:
     """Say what the closest machine lacks for a call; empty if one has everything."""
     largest_first = sorted(shapes, key=lambda shape: (len(shape.gpus), shape.cores), reverse=True)
-    return ", ".join(
-        min((shortfalls(shape, call) for shape in largest_first), key=len, default=["has no machine"])
-    )
+    closest = min((shortfalls(shape, call) for shape in largest_first), key=len, default=["has no machine"])
+    return ", ".join(closest)
 
 
 def price_lack(gpu_cores: int, call: Call) -> str:
@@ -29,8 +28,9 @@ def price_lack(gpu_cores: int, call: Call) -> str:
 
 
 def usable_gpus(offer: NativeOffer, call: Call) -> int:
-    """Return at most how many of a miner's GPUs are large enough for a call."""
-    return offer.gpus - sum(size < call.gpu_memory_bytes for shape in offer.shapes for size in shape.gpus)
+    """Return at most how many of a miner's GPUs are large enough for a call that it can run."""
+    small = sum(size < call.gpu_memory_bytes for shape in offer.shapes for size in shape.gpus)
+    return max(call.gpus, offer.gpus - small)
 
 
 def shortfalls(shape: Shape, call: Call) -> list[str]:
@@ -39,15 +39,16 @@ def shortfalls(shape: Shape, call: Call) -> list[str]:
     if call.cores > shape.cores:
         found.append(f"has {shape.cores} of {call.cores} cores")
     if call.memory_bytes > shape.memory_bytes:
-        found.append(_too_little(shape.memory_bytes, call.memory_bytes, "memory"))
+        found.append(too_little(shape.memory_bytes, call.memory_bytes, "memory"))
     if call.gpus > len(shape.gpus):
         found.append(f"has {len(shape.gpus)} of {call.gpus} GPUs (its owner offers them with --gpus)")
     elif call.gpus and (size := sorted(shape.gpus)[-call.gpus]) < call.gpu_memory_bytes:
-        found.append(_too_little(size, call.gpu_memory_bytes, "GPU memory"))
+        found.append(too_little(size, call.gpu_memory_bytes, "GPU memory"))
     if 0 < shape.seconds < call.seconds:
         found.append(f"allows a time limit of {shape.seconds:,} s, not {call.seconds:,} s")
     return found
 
 
-def _too_little(offered: int, needed: int, name: str) -> str:
+def too_little(offered: int, needed: int, name: str) -> str:
+    """Say that a machine has too few bytes of something."""
     return f"has {offered >> 20:,} of {-(-needed >> 20):,} MiB of {name}"

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.hosting.gateway.settings import GatewaySettings, InvalidGatewaySettings
+from noria.market.messages import GPU_CORES_MAX
 from noria.node.errors import InvalidSetting
 from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
@@ -116,6 +117,8 @@ class NodeConfig:
         Absolute paths of further folders that calls may read, and of further Python interpreters.
     native_storage_mb
         Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
+    native_gpus, native_gpu_price
+        The GPUs for native calls (``all``, ``0,1`` or ``none``), and the price of one as a number of cores.
     agents, agents_host
         The port and IP address on which the miner takes agents. Port 0 selects a free port once. The address
         defaults to that of ``listen``.
@@ -194,6 +197,8 @@ class NodeConfig:
     native_paths: tuple[str, ...] = ()
     native_pythons: tuple[str, ...] = ()
     native_storage_mb: int | None = None
+    native_gpus: str | None = None
+    native_gpu_price: int | None = None
     hosting: bool = False
     hosting_apps: int = 16
     gateway: int | None = None
@@ -300,6 +305,8 @@ class NodeConfig:
             for path in getattr(self, name):
                 if not Path(path).is_absolute():
                     raise InvalidSetting(name, f"{path!r:.80} is not an absolute path")
+        if self.native_gpu_price is not None:
+            _within("native_gpu_price", self.native_gpu_price, 1, GPU_CORES_MAX)
         if self.native_storage_mb is not None:
             _within("native_storage_mb", self.native_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
 

@@ -56,6 +56,7 @@ def run_checks(
         ("open files", check_open_files),
         ("processor", check_processor),
         ("jail", check_jail),
+        ("gpus", check_gpus),
     ]
     return [_guarded(name, check) for name, check in checks]
 
@@ -225,6 +226,13 @@ def check_jail() -> CheckResult:
         )
     keeper = "systemd and the miner enforce" if has_scopes() else "without systemd, only the miner enforces"
     return CheckResult("jail", "ok", f"bubblewrap works; {keeper} the limits of native calls")
+
+
+def check_gpus() -> CheckResult:
+    """Check that each GPU runs a kernel in a jail. This may load the driver's module."""
+    from noria.native.gpus.trial import try_gpus
+
+    return try_gpus()
 
 
 def check_reachability(read_status: Callable[[], Any]) -> CheckResult:

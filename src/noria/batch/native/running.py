@@ -60,6 +60,9 @@ class Command:
     is_local: bool = False
     retries: int = 0
     checkpoint: str | None = None
+    gpus: int = 0
+    gpu_memory: str | None = None
+    gpu_price: int | None = None
 
 
 def run_lines(
@@ -121,6 +124,9 @@ def _connect(job: BatchJob, command: Command) -> NativeExecutor:
         "cores_per_call": command.cores_per_call,
         "memory": command.memory,
         "time_limit": command.time_limit,
+        "gpus": command.gpus,
+        "gpu_memory": command.gpu_memory,
+        "gpu_price": command.gpu_price,
         "retries": command.retries,
         "checkpoint": command.checkpoint,
         "output": command.output_dir,

@@ -13,6 +13,7 @@ import typer
 
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
+from noria.market.messages import GPU_CORES, GPU_CORES_MAX
 from noria.node.config import JOB_STORAGE_MB_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
@@ -20,6 +21,10 @@ from noria.primitives.errors import BadArgument
 WARNING: Final = (
     "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "
     "it can then take the miner's keys and bond: keep the kernel updated. --no-native withdraws your consent"
+)
+GPU_WARNING: Final = (
+    "--gpus is experimental, and exposes the GPU's driver to calls. A bug in it lets a call out, and a "
+    "call may read what others have left in the GPU's memory. Try `noria doctor` first. Calls get: {}"
 )
 _option: Final = partial(typer.Option, rich_help_panel="Native code")
 
@@ -54,6 +59,20 @@ class NativeOptions:
             show_default="half the free space",
         ),
     ] = None
+    gpus: Annotated[
+        str | None,
+        _option(metavar="all|0,1|none", help="Let calls use these GPUs (experimental).", show_default="none"),
+    ] = None
+    gpu_price: Annotated[
+        int | None,
+        _option(
+            metavar="CORES",
+            min=1,
+            max=GPU_CORES_MAX,
+            help="A GPU costs as much as this many cores.",
+            show_default=str(GPU_CORES),
+        ),
+    ] = None
 
     def settings(self, keys: Path, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Return the `saved` settings with these options. Consent tries the jail and prints the warning.
@@ -71,16 +90,25 @@ class NativeOptions:
             "native_paths": [str(path.expanduser().absolute()) for path in self.native_paths or ()],
             "native_pythons": [_interpreter(name) for name in self.native_pythons or ()],
             "native_storage_mb": self.native_storage and self.native_storage << 10,
+            "native_gpus": self.gpus,
+            "native_gpu_price": self.gpu_price,
         }
         if self.native is False or not (self.native or listed):
+            if self.gpus or self.gpu_price:
+                raise BadArgument("--gpus and --gpu-price need --native: add it")
             if any(given.values()):
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
             return dict(saved or {}) if self.native is None else {"native": False, **given}
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
-        from noria.operate.miner.machine import try_jail
+        from noria.operate.miner.machine import offered_gpus, try_jail
 
         try_jail(settings, keys.absolute())
+        gpus = offered_gpus(settings)
         warn(WARNING)
+        if gpus:
+            warn(GPU_WARNING.format(", ".join(gpus)))
+        elif self.gpu_price:
+            warn("this machine offers no GPU, so --gpu-price applies only to agents: add --gpus for its own")
         return settings
 
 

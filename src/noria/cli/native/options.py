@@ -58,6 +58,35 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    gpus: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            min=0,
+            help="GPUs that each call reserves (experimental).",
+            show_default="0",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+    gpu_memory: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SIZE",
+            help="Least memory of each GPU, such as 24GB.",
+            show_default="any",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+    gpu_price: Annotated[
+        int | None,
+        typer.Option(
+            metavar="CORES",
+            min=1,
+            help="Pay as much for a GPU as for this many cores.",
+            show_default="the lowest offer",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
     retries: Annotated[
         int | None,
         typer.Option(
@@ -84,6 +113,9 @@ class CallOptions:
             "--cores-per-call": self.cores_per_call,
             "--memory": self.memory,
             "--time-limit": self.time_limit,
+            "--gpus": self.gpus,
+            "--gpu-memory": self.gpu_memory,
+            "--gpu-price": self.gpu_price,
             "--retries": self.retries,
             "--checkpoint": self.checkpoint,
         }

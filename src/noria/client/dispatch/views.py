@@ -17,6 +17,9 @@ NOT_IN_SANDBOX: Final = {
     "cores_per_call": "needs NativeExecutor, because a call in the sandbox has one core",
     "memory": "needs NativeExecutor, because all calls in the sandbox have the same memory",
     "time_limit": "needs NativeExecutor, because the sandbox counts fuel, not time: set fuel_limit",
+    **dict.fromkeys(
+        ("gpus", "gpu_memory", "gpu_price"), "needs NativeExecutor, because the sandbox has no GPU"
+    ),
     "retries": "needs NativeExecutor, because a call in the sandbox would fail again in the same way",
     "checkpoint": "needs NativeExecutor, because a failed call in the sandbox returns no files",
     "detach": "needs NativeExecutor, because this machine checks each result of the sandbox",

@@ -43,6 +43,7 @@ from noria.native.client.private_folder import process_folder
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
 from noria.native.outputs import is_checkpoint, split_result, spooled
+from noria.native.shapes import usable_gpus
 from noria.work.files.manifest import FolderId
 from noria.work.results.decode import MalformedResult
 from noria.work.units.receipts import Receipt
@@ -206,7 +207,17 @@ class NativeAssignment:
     def has_room(self, call: Call) -> bool:
         """Return whether the miner could start the call now, as far as this job knows."""
         cores, memory = self.room()
-        return call.cores <= cores and call.memory_bytes <= memory
+        return call.cores <= cores and call.memory_bytes <= memory and self.has_gpus(call)
+
+    def has_gpus(self, call: Call) -> bool:
+        """Return whether this job's other calls leave enough of the miner's GPUs for a call."""
+        if not call.gpus:
+            return True
+        calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
+        calls = [call, *sorted(calls, key=lambda each: each.gpus)[self._held :]]
+        large = sum(each.gpus for each in calls if each.gpu_memory_bytes >= call.gpu_memory_bytes)
+        total = sum(each.gpus for each in calls)
+        return large <= usable_gpus(self.machine, call) and total <= max(call.gpus, self.machine.gpus)
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""

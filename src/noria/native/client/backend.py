@@ -260,7 +260,7 @@ class NativeBackend:
     def _note(self, sizer: ChunkSizer, calls: int, unit: NativeFuture[Any]) -> None:
         # A unit that never ran has no fuel.
         with suppress(InvalidStateError):
-            sizer.note(max(1, calls), unit.fuel // self.native.limits.cores, 0)
+            sizer.note(max(1, calls), unit.fuel // unit.priced_cores, 0)
 
     def _resumed(self, files: UnitFiles, sent: NativeCall | None) -> ResumedUnit | None:
         if files.record is None:

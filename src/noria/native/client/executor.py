@@ -67,7 +67,7 @@ class NativeExecutor(futures.Executor):
     """Runs functions and commands in jails on the machines of your group, and **verifies nothing**.
 
     A miner reads the data, can return any result, and can charge a call's whole time limit. Calls have no
-    network and no GPU. The methods and the other options are those of `Executor`.
+    network. The methods and the other options are those of `Executor`.
 
     Parameters
     ----------
@@ -79,6 +79,11 @@ class NativeExecutor(futures.Executor):
         Each call's memory, such as ``"16 GiB"``, or bytes; by default 2 GiB for each core.
     time_limit
         Each call's time, such as ``"6h"``, or seconds; one hour by default.
+    gpus, gpu_memory
+        Whole GPUs for each call, and the least memory of each, such as ``"24 GB"``. They are experimental:
+        see `docs/reference/operate/gpus.md`.
+    gpu_price
+        What you pay for a GPU, as a number of cores; by default the least that a suitable miner asks.
     retries
         How often to repeat a call that raises, crashes, or runs out of time or memory. Each attempt is paid.
     checkpoint
@@ -129,6 +134,9 @@ class NativeExecutor(futures.Executor):
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
+        gpus: int = 0,
+        gpu_memory: str | int | None = None,
+        gpu_price: int | None = None,
         retries: int = 0,
         checkpoint: AnyPath | None = None,
         node: str | None = None,
@@ -156,7 +164,17 @@ class NativeExecutor(futures.Executor):
         **refused: object,
     ) -> None:
         refuse_options(refused)
-        per_call = CallOptions(cores_per_call, memory, time_limit, retries, checkpoint, replicas)
+        per_call = CallOptions(
+            cores_per_call,
+            memory,
+            time_limit,
+            retries,
+            checkpoint,
+            replicas,
+            gpus=gpus,
+            gpu_memory=gpu_memory,
+            gpu_price=gpu_price,
+        )
         setup = call_setup(env, initializer, initargs)
         native = NativeCalls(per_call, Origins(packages, fresh), setup, seed, files, output, trust_results)
         options = JobOptions(
@@ -198,6 +216,8 @@ class NativeExecutor(futures.Executor):
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
+        gpus: int = 0,
+        gpu_memory: str | int | None = None,
         retries: int = 0,
         checkpoint: AnyPath | None = None,
         packages: Iterable[str] = (),
@@ -217,7 +237,7 @@ class NativeExecutor(futures.Executor):
     ) -> Self:
         """Return an executor that uses this machine's jail and this process's packages, and has no ``job``.
 
-        It needs no node and costs nothing. It runs as many calls at once as the cores and the memory allow,
+        It needs no node and costs nothing. It runs as many calls at once as the cores, memory and GPUs allow,
         and at most `max_workers`.
 
         Raises
@@ -231,7 +251,14 @@ class NativeExecutor(futures.Executor):
         if max_workers is not None and (type(max_workers) is not int or max_workers < 1):
             raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
         per_call = CallOptions(
-            cores_per_call, memory, time_limit, retries, checkpoint, machine_bytes=total_memory_bytes()
+            cores_per_call,
+            memory,
+            time_limit,
+            retries,
+            checkpoint,
+            machine_bytes=total_memory_bytes(),
+            gpus=gpus,
+            gpu_memory=gpu_memory,
         )
         workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs)
@@ -335,6 +362,9 @@ class NativeExecutor(futures.Executor):
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
+        gpus: int | None = None,
+        gpu_memory: str | int | None = None,
+        gpu_price: int | None = None,
         retries: int | None = None,
         checkpoint: AnyPath | None = None,
         env: Mapping[str, str] | None = None,
@@ -354,12 +384,19 @@ class NativeExecutor(futures.Executor):
             "cores_per_call": cores_per_call,
             "memory": memory,
             "time_limit": time_limit,
+            "gpus": gpus,
+            "gpu_memory": gpu_memory,
+            "gpu_price": gpu_price,
             "retries": retries,
             "checkpoint": checkpoint,
         }
         for name in refused:
             raise InvalidOption(name, REFUSED.get(name, FOR_ALL_CALLS.format(", ".join([*given, "env"]))))
         changes = {name: value for name, value in given.items() if value is not None}
+        if gpus == 0:
+            changes = {"gpu_memory": None, "gpu_price": None} | changes
+        if isinstance(self._job, LocalJob):
+            refuse_options({"gpu_price": gpu_price})
         view = copy(self)
         view._backend = self._backend.with_options(replace(self._backend.native.options, **changes), env)
         view._dispatcher = self._dispatcher.for_view(view._backend)

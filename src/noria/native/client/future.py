@@ -87,6 +87,7 @@ class NativeFuture(NetworkFuture[T]):
         # `AttemptSeries.order` sets these. The series holds the input, and so goes when the call ends.
         self.series: AttemptSeries | None = None
         self.record: AttemptRecord | None = None
+        self.priced_cores = call.priced_cores
 
     @property
     def attempts(self) -> int:

@@ -113,6 +113,8 @@ class NativeJob:
         """The units that no miner has got yet, the oldest first."""
         self._urgent: dict[NativeUnit, None] = {}
         """The units that go before them: those that continue a call, have lost a miner, or are kept."""
+        self._promised_gpus = set[NativeAssignment]()
+        """The miners whose next free GPUs go to an older unit."""
         self._counts = UnitCounts()
         self._lacks_money = False
         self._kept = {unit for machine in machines.values() for unit in machine.kept}
@@ -294,6 +296,7 @@ class NativeJob:
         if not self._is_paused():
             self._move()
             self._lacks_money = False
+            self._promised_gpus.clear()
             promised = set[NativeAssignment]()
             ready = [each for each in self._assignments if each.channel.is_ready]
             for unit in [*self._urgent, *islice(self._waiting, LOOKAHEAD_UNITS)]:
@@ -323,6 +326,8 @@ class NativeJob:
             return
         keepers = [each for each in fitting if unit.work.unit_id in each.kept]
         others = [each for each in fitting if each not in keepers]
+        if unit.call.gpus:
+            others = [each for each in others if each not in self._promised_gpus]
         roomy = self._by_preference(unit, [each for each in others if each not in promised])
         chosen = self._payable(unit, [*keepers, *roomy], count)
         if sum(each in keepers for each in chosen) < (kept := min(count, len(keepers))):
@@ -354,6 +359,10 @@ class NativeJob:
             self._lacks_money = True
         # Otherwise, smaller calls would take each core that becomes free.
         ready = [each for each in fitting if each.channel.is_ready and each not in promised]
+        if unit.call.gpus:
+            # A call that waits for a GPU leaves the cores to others.
+            self._promised_gpus.update(each for each in ready if not each.has_gpus(unit.call))
+            ready = [each for each in ready if each not in self._promised_gpus]
         promised.update(sorted(ready, key=NativeAssignment.room, reverse=True)[:count])
 
     def _by_preference(self, unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from noria.market.messages import GPU_CORES_MAX, GPUS_MAX
 from noria.native.calls import CHECKPOINT_NAME, CORES_MAX, MEMORY_BYTES_MIN, Call, pack_header
 from noria.primitives.errors import InvalidOption
 from noria.primitives.sizes import BYTE_UNITS, quantity
@@ -23,6 +24,7 @@ REFUSED: Final = {
     **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
     "confidential": "needs the sandbox, because the miners read a native call's data: use Executor",
     "detach": "needs miners, and holds for a whole job: pass it to NativeExecutor() itself",
+    "gpu_price": "needs miners, because calls on this machine are free: remove it",
     "public": "is impossible, because no block can show a native call: remove it",
     "fuel_limit": "follows from cores_per_call and time_limit: set these",
     "runtime": "is the sandbox's; a native call gets this version of Python and its packages: remove it",
@@ -43,6 +45,9 @@ class CallOptions:
     checkpoint: str | os.PathLike[str] | None = None
     replicas: int | None = None
     machine_bytes: int | None = None
+    gpus: int = 0
+    gpu_memory: str | int | None = None
+    gpu_price: int | None = None
 
     def header(self) -> Call:
         """Return a header with the limits and the checkpoint, or raise `ValueError` for any option."""
@@ -52,7 +57,28 @@ class CallOptions:
         size = limits.memory_bytes
         if self.memory is None and self.machine_bytes is not None:
             size = min(size, self.machine_bytes)
+        limits = self._with_gpus(limits)
         return msgspec.structs.replace(limits, memory_bytes=size, checkpoint=self._checkpoint_name())
+
+    def _with_gpus(self, limits: Call) -> Call:
+        """Add the GPUs. Their price stays 0 if the offers are to decide it."""
+        if type(self.gpus) is not int or not 0 <= self.gpus <= GPUS_MAX:
+            raise InvalidOption("gpus", f"must be an integer from 0 to {GPUS_MAX}, not {self.gpus!r:.40}")
+        memory = self.gpu_memory
+        price = self.gpu_price
+        for name, value in ("gpu_memory", memory), ("gpu_price", price):
+            if value is not None and not self.gpus:
+                raise InvalidOption(name, "needs a GPU: set gpus to 1, or remove it")
+        size = quantity(memory, {"": 1, **BYTE_UNITS})
+        if memory is not None and not MEMORY_BYTES_MIN <= size <= 2**53:
+            raise InvalidOption("gpu_memory", f'must be a size such as "24 GB", not {memory!r:.40}')
+        if price is not None and (type(price) is not int or not 1 <= price <= GPU_CORES_MAX):
+            raise InvalidOption(
+                "gpu_price", f"must be a number of cores from 1 to {GPU_CORES_MAX}, not {price!r:.40}"
+            )
+        return msgspec.structs.replace(
+            limits, gpus=self.gpus, gpu_memory_bytes=int(size), gpu_cores=price or 0
+        )
 
     def _checkpoint_name(self) -> str:
         name = os.fspath(self.checkpoint) if isinstance(self.checkpoint, os.PathLike) else self.checkpoint

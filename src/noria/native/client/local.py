@@ -7,11 +7,14 @@ import shutil
 import threading
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from itertools import islice
 from pathlib import Path
+from typing import Final
 
 from noria.client.logs.publisher import LogPublisher
 from noria.client.network_futures import AnyNetworkFuture
@@ -22,11 +25,33 @@ from noria.native.calls import PROGRAM, Call, split_input
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.reports import without_reports
 from noria.native.client.result import NativeResult
+from noria.native.gpus.devices import Gpu, GpuUnavailable, choose_gpus, sizes_of
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_result, spooled
 from noria.primitives.errors import InvalidOption
 from noria.primitives.machine.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Wei
+
+LOOKAHEAD_UNITS: Final = 1024
+"""How many units that wait for GPUs another may overtake."""
+
+
+@cache
+def _own_gpus() -> tuple[Gpu, ...]:
+    from noria.native.gpus.discovery import find_gpus
+
+    try:
+        return find_gpus("all", takes_displays=True)
+    except GpuUnavailable as error:
+        raise InvalidOption("gpus", f"cannot be used here, because {error}") from None
+
+
+def _gpu_calls_at_once(limits: Call) -> int:
+    gpus = _own_gpus()
+    if count := sum(gpu.memory_bytes >= limits.gpu_memory_bytes for gpu in gpus) // limits.gpus:
+        return count
+    option = "gpus" if limits.gpus > len(gpus) else "gpu_memory"
+    raise InvalidOption(option, f"exceeds what this machine has: {', '.join(map(str, gpus))}")
 
 
 def calls_at_once(limits: Call, max_workers: int | None) -> int:
@@ -37,7 +62,8 @@ def calls_at_once(limits: Call, max_workers: int | None) -> int:
         raise InvalidOption("cores_per_call", f"must be at most {cores} on this machine, not {limits.cores}")
     if limits.memory_bytes > memory:
         raise InvalidOption("memory", f"must be at most {memory >> 20:,} MiB on this machine")
-    return min(cores // limits.cores, memory // limits.memory_bytes, max_workers or cores)
+    count = min(cores // limits.cores, memory // limits.memory_bytes, max_workers or cores)
+    return min(count, _gpu_calls_at_once(limits)) if limits.gpus else count
 
 
 def local_summary(view: JobView) -> list[str]:
@@ -50,12 +76,14 @@ def local_summary(view: JobView) -> list[str]:
 class _Live:
     owner: AnyNetworkFuture
     run: Run | None = None
+    gpus: tuple[int, ...] = ()
 
 
 class LocalJob:
     """Has the methods of a `JobThread`. Each of its `workers` threads runs a unit and delivers the result.
 
     Units start in order, each when its cores and memory are free, so small ones cannot starve a large one.
+    One that waits for GPUs holds back only those that need GPUs too.
 
     Raises
     ------
@@ -103,9 +131,15 @@ class LocalJob:
             self._logs.attach(unit, owner)
             self._live[unit] = _Live(owner)
             self._waiting[unit] = split_input(unit.parts[0].data)[0]
+            if self._waiting[unit].gpus:
+                self._machine.settings = replace(self._machine.settings, gpus=_own_gpus())
             self._waiting.move_to_end(unit, last=not unit.is_next)
             self._units += 1
             self._changed.notify_all()
+
+    def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
+        """Return the unit of a call. This machine's GPUs have no price."""
+        return make(call)
 
     def _work(self) -> None:
         self._own.is_worker = True
@@ -115,19 +149,30 @@ class LocalJob:
     def _serve_next(self) -> bool:
         """Run the oldest unit as soon as it fits. Return False once the job is over."""
         with self._changed:
-            self._changed.wait_for(lambda: self._has_room() or (self._is_closed and not self._live))
-            if not self._waiting:
+            self._changed.wait_for(
+                lambda: self._next_unit() is not None or (self._is_closed and not self._live)
+            )
+            if (unit := self._next_unit()) is None:
                 return bool(self._live) or not self._is_closed
-            unit, call = self._waiting.popitem(last=False)
+            call = self._waiting.pop(unit)
+            self._live[unit].gpus = self._free_gpus(call) or ()
             self._running[unit] = call
         # A callback that exits must not take a worker with it.
         with suppress(BaseException):
             self._serve(unit)
         return True
 
-    def _has_room(self) -> bool:
-        if (call := next(iter(self._waiting.values()), None)) is None:
-            return False
+    def _next_unit(self) -> WorkUnit | None:
+        for index, (unit, call) in enumerate(islice(self._waiting.items(), LOOKAHEAD_UNITS)):
+            if not call.gpus or (index == 0 and self._free_gpus(call)):
+                return unit if self._has_room(call) else None
+        return None
+
+    def _free_gpus(self, call: Call) -> tuple[int, ...] | None:
+        taken = {index for unit in self._running for index in self._live[unit].gpus}
+        return choose_gpus(sizes_of(self._machine.settings.gpus), taken, call)
+
+    def _has_room(self, call: Call) -> bool:
         calls = [call, *self._running.values()]
         cores = sum(each.cores for each in calls)
         memory = sum(each.memory_bytes for each in calls)
@@ -167,7 +212,7 @@ class LocalJob:
         start = time.monotonic()
         assert unit.log is not None
         on_log = partial(unit.log.feed, unit.unit_id, self)
-        live.run = self._machine.start(self, call, payload, unit.folder, spool, on_log)
+        live.run = self._machine.start(self, call, payload, unit.folder, spool, on_log, live.gpus)
         if live.owner.is_stopping:
             live.run.stop()
         ended = live.run.result()

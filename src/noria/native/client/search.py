@@ -23,6 +23,7 @@ from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call, split_input
+from noria.native.shapes import price_lack, shape_lack, shapes_of, too_little
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
@@ -44,15 +45,11 @@ def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
     if call.python and call.python not in machine.pythons:
         versions = plain_text(", ".join(machine.pythons)) or "none"
         found.append(f"lacks Python {call.python} (it has {versions}; --native-python adds one)")
-    if call.cores > machine.cores:
-        found.append(f"has {machine.cores} of {call.cores} cores")
+    if lack := shape_lack(shapes_of(machine), call) or price_lack(machine.gpu_cores, call):
+        found.append(lack)
     files = 0 if unit.folder is None else unit.folder.folder.size
-    for name, offered, needed in (
-        ("memory", machine.memory_bytes, call.memory_bytes),
-        ("storage", machine.storage_bytes, files),
-    ):
-        if needed > offered:
-            found.append(f"has {offered >> 20:,} of {-(-needed >> 20):,} MiB of {name}")
+    if files > machine.storage_bytes:
+        found.append(too_little(machine.storage_bytes, files, "storage"))
     return ", ".join(found)
 
 
@@ -98,8 +95,10 @@ def choose_miners(
     ranked = list(dict.fromkeys([*fitting, *offers]))
     by_cores = sorted(ranked, key=lambda miner: -offers[miner].machine.cores)[: plan.replicas]
     by_memory = sorted(ranked, key=lambda miner: -offers[miner].machine.memory_bytes)[: plan.replicas]
+    with_gpus = [miner for miner in ranked if offers[miner].machine.gpus][: plan.replicas]
+    largest = [*by_cores, *by_memory, *with_gpus]
     keepers = [miner for miner in fitting if offers[miner].machine.kept]
-    chosen = list(dict.fromkeys([*fitting[: plan.replicas], *keepers, *by_cores, *by_memory, *ranked]))[:most]
+    chosen = list(dict.fromkeys([*fitting[: plan.replicas], *keepers, *largest, *ranked]))[:most]
     return {miner: offers[miner] for miner in ranked if miner in chosen}, unit
 
 
@@ -144,15 +143,17 @@ class NativeSearch:
         offers.sort(key=lambda pair: (not pair[1].machine.kept, pair[1].price, -pair[1].machine.cores))
         return dict(offers), {miner: each for miner, each in answers.items() if isinstance(each, str)}
 
-    async def _ask(self, miner: Address, command: str) -> NativeOffer | str:
+    async def _ask(self, miner: Address, command: str, *, wants_shapes: bool = True) -> NativeOffer | str:
         if (contact := await self._access.contact(miner)) is None:
             return "is not registered"
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         try:
             await connection.connect(contact)
-            request = Native(self._signature, command[:4096])
+            request = Native(self._signature, command[:4096], wants_shapes)
             return await connection.ask(request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
+            if refusal.name == "malformed" and wants_shapes:
+                return await self._ask(miner, command, wants_shapes=False)
             if refusal.name == "malformed":
                 return "runs an older release, which has no native tier"
             if refusal.name == "no-native":

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
+from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
@@ -17,22 +21,26 @@ from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
 from noria.client.sponsors import seek_admission
-from noria.market.messages import NATIVE_DETAILS
-from noria.market.requester.errors import BudgetSpent, JobClosed, NoMachine
+from noria.market.messages import NATIVE_DETAILS, NativeOffer
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMachine
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
-from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, split_input
+from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
 from noria.native.client.search import MinerOffer, NativeSearch, choose_miners, shortfalls
+from noria.native.gpus.prices import gpu_prices
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
+
+SURVEY_SECONDS: Final = 120.0
 
 
 def native_config(
@@ -84,7 +92,46 @@ class NativeJobThread(JobThread):
     ) -> None:
         self._spool_folder = spool_folder
         self._queue_seconds = queue_seconds or QUEUE_SECONDS
+        self._machines: Sequence[NativeOffer] | None = None
+        """The offers of the job's miners, or before that of all that it could hire."""
+        self._surveying = asyncio.Lock()
         super().__init__(settings, is_paused)
+
+    def priced_unit(self, call: Call, make: Callable[[Call], WorkUnit]) -> WorkUnit:
+        """Return the unit of a call, with a price for its GPUs. The first such call waits for the offers."""
+        if not call.gpus or call.gpu_cores:
+            return make(call)
+        if self._machines is None:
+            self._threads.ask(self._survey(call), None)
+        machines = self._machines or ()
+        prices = gpu_prices(machines, call, self.settings.choice.replicas)
+        calls = [msgspec.structs.replace(call, gpu_cores=price) for price in prices]
+        # An earlier run may have agreed on another miner's price. A new unit would be paid again.
+        if call.is_resumable and (kept := {unit for each in machines for unit in each.kept}):
+            for other in calls[1:]:
+                with suppress(InvalidCall):
+                    if (unit := make(other)).unit_id in kept:
+                        return unit
+        return make(calls[0])
+
+    async def _survey(self, call: Call) -> None:
+        """Learn the offers. After a failure there are none, and hiring reports the reason."""
+        offers: dict[Address, MinerOffer] = {}
+        async with self._surveying:
+            with suppress(JobError, ChainAccessError, TimeoutError):
+                async with asyncio.timeout(SURVEY_SECONDS):
+                    # An earlier call is hiring.
+                    while self._running is not None and self._runner is None:
+                        await asyncio.sleep(TICK_SECONDS)
+                    if self._machines is None:
+                        self._journal = self._journal or JobJournal()
+                        self._transport = self._transport or await self._connected.transport()
+                        plan = (await job_config(self._connected, self.program, self.settings)).plan
+                        offers, _ = await self._ask_for(
+                            plan, call, self.settings.named or await self._members()
+                        )
+            if self._machines is None:
+                self._machines = [each.machine for each in offers.values()]
 
     def _new_logs(self, writer: LogWriter) -> LogPublisher:
         return LogPublisher(self.settings.logs, writer, without_reports, attempts_repeat=False)
@@ -124,7 +171,10 @@ class NativeJobThread(JobThread):
             raise JobClosed("all calls were cancelled before the job opened")
         first = units[0]
         offers, problems = await self._ask_miners(plan, first, miners)
+        # If no miner fits, a later call still gets the present prices.
+        self._machines = [each.machine for each in offers.values()]
         offers, first = choose_miners(offers, problems, units or [first], plan, settings.miners)
+        self._machines = [each.machine for each in offers.values()]
         for miner, problem in problems.items() if settings.named else ():
             self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
         for miner, lack in shortfalls(offers, first).items() if settings.named else ():
@@ -135,11 +185,15 @@ class NativeJobThread(JobThread):
     async def _ask_miners(
         self, plan: JobPlan, unit: WorkUnit, miners: Sequence[Address]
     ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
+        return await self._ask_for(plan, split_input(unit.parts[0].data)[0], miners)
+
+    async def _ask_for(
+        self, plan: JobPlan, call: Call, miners: Sequence[Address]
+    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
         """Return the miners' offers, whose prices include the royalty, and why the others make none."""
         assert self._transport is not None
         assert self._journal is not None
         access = self._connected.access
-        call, _ = split_input(unit.parts[0].data)
         royalty = await self._connected.royalty(PROGRAM)
         offers, problems = await NativeSearch(access, self._transport, self.wallet.key).ask(
             miners, call, plan.max_price - royalty, self._journal.bans(access.genesis_root)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from noria.market.messages import GPU_CORES, NativeOffer
+from noria.market.messages import NativeOffer
 from noria.native.calls import Call
 from noria.native.shapes import shape_lack, shapes_of
 
@@ -15,11 +15,11 @@ from noria.native.shapes import shape_lack, shapes_of
 def gpu_prices(machines: Sequence[NativeOffer], call: Call, replicas: int) -> list[int]:
     """Return the lowest price that enough suitable miners accept, and then the others that miners ask.
 
-    If too few miners suit the call, its job will fail it with their reasons.
+    Without any, the price is the least possible: the job then refuses the call, and never overpays.
     """
     asked = sorted(
         each.gpu_cores
         for each in machines
         if not shape_lack(shapes_of(each), call) and (call.command or call.python in each.pythons)
     )
-    return list(dict.fromkeys([max(asked[:replicas], default=GPU_CORES), *asked]))
+    return list(dict.fromkeys([max(asked[:replicas], default=1), *asked]))

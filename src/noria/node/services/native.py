@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING
 import structlog
 
 from noria.bindings.members import is_member
+from noria.market.messages import GPU_CORES
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.gpus.discovery import find_gpus
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
 from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
@@ -67,6 +69,8 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         pythons=tuple(map(Path, config.native_pythons)),
         niceness=job_niceness(),
         hidden=tuple(Path(path) for path in secrets if path is not None),
+        gpus=await asyncio.to_thread(find_gpus, config.native_gpus),
+        gpu_cores=config.native_gpu_price or GPU_CORES,
     )
     packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)
     machine = await asyncio.to_thread(Machine, settings, packages)

@@ -21,6 +21,14 @@ def check_enclave_machine(cores: int, *, is_local: bool) -> None:
         raise OperationError(f"{error}{simulate if is_local else ''}") from None
 
 
+def offered_gpus(settings: Mapping[str, Any]) -> list[str]:
+    """Describe the GPUs that the settings offer, or raise `BadArgument`."""
+    from noria.native.gpus.discovery import find_gpus
+
+    with bad_argument(ValueError):
+        return list(map(str, find_gpus(settings.get("native_gpus"))))
+
+
 def try_jail(settings: Mapping[str, Any], keys: Path) -> None:
     """Start a jail that hides the folder `keys`, or raise `BadArgument` or `JailUnavailable`."""
     from noria.native.machine import Machine, MachineSettings

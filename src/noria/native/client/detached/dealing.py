@@ -8,11 +8,15 @@ from noria.market.messages import NativeOffer
 from noria.native.calls import Call
 from noria.native.client.attempts import NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
+from noria.native.shapes import usable_gpus
 
 
 def machine_seconds(call: Call, machine: NativeOffer) -> float:
     """Return a call's time limit, divided by the number of such calls that a machine runs at once."""
-    return call.seconds / max(1, min(machine.cores // call.cores, machine.memory_bytes // call.memory_bytes))
+    at_once = min(machine.cores // call.cores, machine.memory_bytes // call.memory_bytes)
+    if call.gpus:
+        at_once = min(at_once, usable_gpus(machine, call) // call.gpus)
+    return call.seconds / max(1, at_once)
 
 
 def queue_seconds(assignment: PrepaidAssignment) -> float:

@@ -100,6 +100,9 @@ class DetachedThread(NativeJobThread):
             folder=shlex.quote(str(self._folder.path)).encode(errors="replace").decode(),
         )
         config = await job_config(connected, self.program, self.settings)
+        record = self.book.job()
+        if record is not None and not record.is_over and time.time() < record.parked.plan.deadline:
+            self._machines = record.machines
         hiring = Hiring(
             around=around,
             config=config,

@@ -51,6 +51,9 @@ class NativeIdentities:
         # A call could use such variables without a miss, and its fingerprint would lack them.
         self.builder.shares_layers = False
         self._env = Fingerprint({ENV: digest_of(native.limits.env)} if native.limits.env else {})
+        if native.limits.gpus:
+            # Code that falls back to the processor computes other numbers there.
+            self._env |= Fingerprint({"the number of GPUs": digest_of(native.limits.gpus)})
         self._options = self._env | seed_of(native.streams)
         self._options |= Fingerprint({"the version of Python": digest_of(PYTHON)})
         self._roots: list[Any] = []

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from noria.market.requester.units import Part, WorkUnit
 from noria.native.bootstrap.misses import BROKEN, HOLE
-from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, Call, pack_header
+from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.client.reports import misses
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
@@ -57,7 +58,18 @@ class AttemptSeries:
     def order(self, future: NativeFuture[Any], *, is_bounded: bool = True) -> None:
         """Queue the next attempt. See `JobThread.add`."""
         call = msgspec.structs.replace(self.call, nonce=self.record.nonce)
-        unit = WorkUnit(
+        unit = self.job.priced_unit(call, partial(self._unit, future))
+        future.priced_cores = unit.fuel_limit // (call.seconds * FUEL_PER_CORE_SECOND)
+        if future.resumed is not None:
+            future.resumed.note_order(unit)
+        future.series = self
+        future.record = self.record
+        future.canceller = self.job.stop_unit
+        future.unit = unit
+        self.job.add(unit, future, is_bounded=is_bounded)
+
+    def _unit(self, future: NativeFuture[Any], call: Call) -> WorkUnit:
+        return WorkUnit(
             PROGRAM,
             (Part(pack_header(call), None), *self.payload),
             call.fuel_limit,
@@ -69,13 +81,6 @@ class AttemptSeries:
             label=self.label,
             folder=self._files(),
         )
-        if future.resumed is not None:
-            future.resumed.note_order(unit)
-        future.series = self
-        future.record = self.record
-        future.canceller = self.job.stop_unit
-        future.unit = unit
-        self.job.add(unit, future, is_bounded=is_bounded)
 
     def has_failed(self, result: NativeResult) -> bool:
         """Return whether an attempt has raised, crashed or reached a limit."""
