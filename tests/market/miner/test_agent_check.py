@@ -7,16 +7,21 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.consensus.blocks import decode_block
 from noria.fleet import origins
 from noria.fleet.origins import Origins
 from noria.fleet.tickets import Tickets
 from noria.market.miner import self_check
 from noria.market.miner.agent_check import AgentCheck
 from noria.market.miner.pause import Pause
+from noria.node.services.fleet import trace_refuted
 from noria.primitives.concurrency.background import stop_tasks
 from noria.work.workers import MachineFailure, UnitFuture
+from tests.chain.harness import address
+from tests.chain.test_offences import lying_network, running
 from tests.market.miner import world
 from tests.market.miner.test_units import ENOUGH, working
+from tests.virtual_time import run_virtually
 
 
 @pytest.fixture
@@ -120,3 +125,26 @@ async def test_a_refuted_result_leads_to_its_ticket_after_a_restart(tickets, mon
     await log.flush()
     await Origins(tickets).refute(b"unit", b"wrong", 5)
     assert [log.is_distrusted(name) for name in names] == [False, True, False]
+
+
+@pytest.mark.slow
+def test_a_miner_refutes_its_own_block_and_suspends_the_ticket_behind_it(tickets, tmp_path):
+    async def story():
+        network = await running(lying_network(tmp_path))
+        chain = network.nodes[3].chain
+        for slot in range(200):
+            await network.run_to(slot)
+            if chain.refuted:
+                break
+        root = min(chain.refuted)
+        receipt = decode_block(chain.block_by_root(root).block).certificate.proof.receipt
+        ticket = tickets.issue().id
+        log = Origins(tickets)
+        log.record(ticket, 1, receipt.unit_id, receipt.output_id, receipt.fuel)
+        await trace_refuted(chain, root, address(0), log)
+        assert not log.is_distrusted(ticket)
+        await trace_refuted(chain, root, address(3), log)
+        assert "a block showed" in tickets.get(ticket).reason
+        await network.stop()
+
+    run_virtually(story())

@@ -10,6 +10,7 @@ import msgspec
 import structlog
 
 from noria.chain.certificate_checker import CheckState
+from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.blocks import decode_block
 from noria.fleet.batch.profiles import capacity
 from noria.fleet.batch.scaler import Scaler
@@ -91,7 +92,7 @@ class FleetService:
             listen = _listening_address(node.config, self.tickets)
             await self.fleet.start(seed, (listen,))
         except (ListenFailed, OSError) as error:
-            raise InvalidConfiguration(f"agents: {error}; check --agents and --agents-host") from None
+            raise InvalidConfiguration(f"agents: {error}") from None
         addresses = best_first(self.fleet.addresses)
         await asyncio.to_thread(self.tickets.publish, addresses)
         _log.info("agents_listening", addresses=addresses)
@@ -153,15 +154,16 @@ class FleetService:
 
     def _on_block_checked(self, root: Hash32, state: CheckState) -> None:
         if state is CheckState.REFUTED:
-            self._tasks.spawn(self._trace(root))
+            self._tasks.spawn(trace_refuted(self._node.chain, root, self._miner, self._origins))
 
-    async def _trace(self, root: Hash32) -> None:
-        """Suspend the ticket behind a refuted block, if the block is this miner's."""
-        body = await asyncio.to_thread(self._node.chain.block_by_root, root)
-        block = None if body is None else decode_block(body.block)
-        if block is not None and block.certificate is not None and block.header.proposer == self._miner:
-            receipt = block.certificate.proof.receipt
-            await self._origins.refute(receipt.unit_id, receipt.output_id, receipt.fuel)
+
+async def trace_refuted(chain: ConsensusChain, root: Hash32, miner: Address, origins: Origins) -> None:
+    """Suspend the ticket behind a refuted block, if the block is this miner's."""
+    body = await chain.importer.thread(chain.block_by_root, root)
+    block = None if body is None else decode_block(body.block)
+    if block is not None and block.certificate is not None and block.header.proposer == miner:
+        receipt = block.certificate.proof.receipt
+        await origins.refute(receipt.unit_id, receipt.output_id, receipt.fuel)
 
 
 def _listening_address(config: NodeConfig, tickets: Tickets) -> str:
