@@ -38,7 +38,7 @@ groups:
           summary: "{{ $labels.instance }} has a clock that differs from its peers"
           description: "Synchronise the clock, or votes and blocks arrive late."
       - alert: NoriaMinerNotVoting
-        expr: increase(noria_miner_votes_total[2h]) == 0 and noria_miner_votes_total > 0
+        expr: increase(noria_miner_votes_total[2h]) == 0 and noria_miner_votes_total offset 2h > 0
         for: 10m
         labels: {severity: critical}
         annotations:

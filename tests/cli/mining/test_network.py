@@ -12,7 +12,7 @@ from noria.execution.spec.chain_spec import dev_spec
 from noria.node.config import NodeConfig
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.operate.miner.folder import MineFolder, SavedNetwork
-from noria.operate.miner.network import find_target
+from noria.operate.miner.network import NetworkTarget, find_target
 from noria.operate.miner.node import LOCAL_LISTEN, MinerNode, node_config
 from noria.operate.miner.options import MiningOptions
 from tests.cli.command import assert_one_line_error, noria_here
@@ -110,3 +110,15 @@ def test_a_member_keeps_each_option_for_sharing_until_it_gets_another_value():
     saved = SharingOptions(memory="1GiB", hours="18-8").settings()
     assert SharingOptions().settings(saved) == {"job_memory_mb": 1024, "hours": "18-8"}
     assert SharingOptions(memory="auto").settings(saved) == {"job_memory_mb": 0, "hours": "18-8"}
+
+
+def test_a_miner_of_another_local_network_is_told_so(published, capsys, monkeypatch):
+    monkeypatch.setattr(MinerNode, "run", lambda node: None)
+    other = NetworkTarget(None, dev_spec([dev_accounts()[1].address], 2), (), Path("new-network"))
+    monkeypatch.setattr("noria.operate.miner.network._find_local_folder", lambda: other.local)
+    monkeypatch.setattr("noria.operate.miner.network._local", lambda folder: other)
+    with MineFolder(Path("old")) as home:
+        home.node.mkdir()
+        (home.node / SPEC_FILE).write_bytes((published / SPEC_FILE).read_bytes())
+    done = noria_here(capsys, "mine", "--dir", "old")
+    assert "belongs to another network than the one in new-network" in done.stdout + done.stderr
