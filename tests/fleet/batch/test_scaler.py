@@ -29,6 +29,7 @@ class World:
         self.submitted = []
         self.agents = {}
         self.waiting = {}
+        self.dropped = []
         self.refused = set()
         self.failure = None
         self.polls = 0
@@ -54,13 +55,13 @@ class World:
         self.queue[job] = "running"
         ticket = read_ticket(self.folders[job] / "ticket").id
         offer = Offer(name="node", cores=4, memory_bytes=8 << 30)
-        self.agents[job] = SimpleNamespace(ticket=ticket, units=units, offer=offer)
+        self.agents[job] = SimpleNamespace(ticket=ticket, units=units, busy=1, offer=offer)
         self.run(1)
         return ticket
 
     def snapshot(self):
         waiting = [Waiting(need, count, 0) for need, count in self.waiting.items()]
-        return SimpleNamespace(agents=list(self.agents.values()), waiting=waiting)
+        return SimpleNamespace(agents=list(self.agents.values()), waiting=waiting, dropped=self.dropped)
 
     def refuse_waiting(self, reason, needs):
         self.refused |= needs
@@ -127,7 +128,7 @@ def test_only_the_needed_jobs_are_submitted_and_they_are_cancelled_without_work(
 def test_preempted_jobs_are_replaced_without_a_pause(world):
     for job in "12345":
         world.run(20)
-        world.join(job)
+        world.join(job, units=0)
         world.cancel("slurm", [job])
     assert "job 6: waiting" in world.run(20)
     assert not world.refused
@@ -140,6 +141,7 @@ def test_three_jobs_without_a_working_agent_pause_and_show_the_log(world, joins)
         assert not world.refused
         if joins:
             world.join(job, units=0)
+            world.dropped.append(world.agents[job])
         (world.folders[job] / "log").write_text("early\n" * 9999 + "\x1bmodule: not found\n")
         world.cancel("slurm", [job])
         status = world.run(130)
@@ -179,6 +181,15 @@ def test_a_restarted_miner_keeps_its_jobs_and_cancels_those_of_removed_profiles(
     assert list(world.queue) == ["1"]
     world.start(profile(name="other"))
     assert (world.queue, world.tickets.all()) == ({}, [])
+
+
+def test_a_changed_profile_replaces_its_jobs_unless_only_their_number_changes(world):
+    world.waiting = {UNIT: 1}
+    world.run(10)
+    for changes, jobs in [({"jobs_max": 9}, ["1"]), ({"options": ["-p other"]}, ["2"])]:
+        world.start(profile(**changes))
+        world.run(20)
+        assert list(world.queue) == jobs
 
 
 def test_a_damaged_record_is_not_taken_for_an_empty_one(world):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -13,10 +14,11 @@ import structlog
 from noria.fleet.batch import script
 from noria.fleet.batch.profiles import InvalidProfile, Profile, check_folder
 from noria.fleet.batch.queue import JOB_ID, BatchFailure, NoAnswer, Queue, State
-from noria.fleet.miner.snapshot import AgentState
+from noria.fleet.miner.snapshot import AgentState, Snapshot
 from noria.fleet.tickets import Tickets, write_ticket
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import OperationError
+from noria.primitives.hashes import blake3
 from noria.primitives.times import DAY_SECONDS, format_duration
 
 FAILURES_MAX: Final = 3
@@ -37,16 +39,23 @@ class Job(msgspec.Struct, kw_only=True):
     ----------
     parent
         The folder that holds the job's own.
+    settings
+        A hash of the settings that made its script.
     seconds
         Its time limit.
     id
         The batch system's id; None if submitting was interrupted.
     queued
         When it was last known to wait. Its hours count from then.
+    is_sound
+        Whether its agent has shown that the profile works.
+    is_excused
+        Whether its agent took work and was neither lost nor faulty, so an early end means pre-emption.
     """
 
     ticket: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{12}\Z")]
     parent: str
+    settings: str
     seconds: int
     submitted: float
     queued: float
@@ -55,6 +64,7 @@ class Job(msgspec.Struct, kw_only=True):
     joined: float | None = None
     ended: float | None = None
     is_sound: bool = False
+    is_excused: bool = False
 
     @property
     def folder(self) -> Path:
@@ -105,6 +115,8 @@ class Jobs:
         self.problem = ""
         self._parent = profile.folder or folder.absolute()
         check_folder(self._parent)
+        scripted = replace(profile, jobs_max=0, hours_per_day=None, wait_seconds=0, poll_seconds=0)
+        self._settings = blake3(repr(scripted).encode()).hex()
         self._tickets = tickets
         self._queue = queue
         self._keys = keys
@@ -153,7 +165,12 @@ class Jobs:
                 host=profile.host,
             )
             job = Job(
-                ticket=ticket.id, parent=str(self._parent), seconds=profile.seconds, submitted=now, queued=now
+                ticket=ticket.id,
+                parent=str(self._parent),
+                settings=self._settings,
+                seconds=profile.seconds,
+                submitted=now,
+                queued=now,
             )
             if not self.live:
                 self._next_poll = now + profile.poll_seconds
@@ -173,20 +190,24 @@ class Jobs:
         _log.info("batch_job_submitted", profile=profile.name, job=job.id)
         return job
 
-    def update(self, agents: Sequence[AgentState]) -> None:
+    def update(self, snapshot: Snapshot) -> None:
         """Note which jobs have an agent, and ask the batch system about the others if it is time."""
         now = self._clock()
-        units = {agent.ticket: agent.units for agent in agents}
+        agents = {agent.ticket: agent for agent in snapshot.agents}
+        dropped = {agent.ticket for agent in snapshot.dropped}
         for job in self.live:
-            if job.ticket in units:
-                self._hear(job, units[job.ticket])
+            if job.ticket in dropped:
+                job.is_excused = False
+            if job.ticket in agents:
+                self._hear(job, agents[job.ticket])
             elif job.ticket in self._connected:
                 # Its place may be needed, and it is about to end.
                 self._next_poll = min(self._next_poll, now + 5)
-        self._connected = set(units)
+        self._connected = set(agents)
         if now >= self._next_poll:
             self._next_poll = now + self.profile.poll_seconds
-            self._poll([job for job in self.live if job.ticket not in units])
+            self._poll([job for job in self.live if job.ticket not in agents])
+            self.cancel([job for job in self.live if job.settings != self._settings])
         for job in tuple(self._jobs):
             if job.ended is not None and now - job.ended > DAY_SECONDS:
                 shutil.rmtree(job.folder, ignore_errors=True)
@@ -206,14 +227,15 @@ class Jobs:
             self.problem = problem
             _log.warning("batch_command_failed", profile=self.profile.name, reason=problem)
 
-    def _hear(self, job: Job, units: int) -> None:
+    def _hear(self, job: Job, agent: AgentState) -> None:
         now = self._clock()
         self._heard[job.ticket] = now
         job.state = "running"
         if job.joined is None:
             job.joined = now
+        job.is_excused |= agent.busy > 0
         has_stayed = now - job.joined >= min(SOUND_SECONDS, self.profile.idle_seconds / 2)
-        if not job.is_sound and (units or has_stayed):
+        if not job.is_sound and (agent.units or has_stayed):
             job.is_sound = True
             self._failures = 0
 
@@ -254,7 +276,7 @@ class Jobs:
         if grant is not None and grant.ended == "suspended":
             # The next job would bring a new ticket to the same machine.
             self._pause(f"the ticket of {job.label} was suspended: {grant.reason}")
-        elif not job.is_sound:
+        elif not (job.is_sound or job.is_excused):
             self._failures += 1
             end = script.log_end(job.folder)
             _log.warning("batch_job_failed", profile=self.profile.name, job=job.id, reason=end)

@@ -19,7 +19,7 @@ from noria.fleet.batch.queue import Queue
 from noria.fleet.batch.systems import SYSTEMS
 from noria.fleet.messages import SANDBOX, Offer
 from noria.fleet.miner.service import Fleet
-from noria.fleet.miner.snapshot import AgentState, Waiting
+from noria.fleet.miner.snapshot import Snapshot, Waiting
 from noria.fleet.miner.work import Need
 from noria.fleet.tickets import Tickets
 from noria.primitives.errors import OperationError
@@ -44,13 +44,15 @@ class _Supply:
         self._last_wanted = now
         self._last_unwanted = now
 
-    def update(self, agents: Sequence[AgentState], now: float) -> None:
+    def update(self, snapshot: Snapshot, now: float) -> None:
+        self.jobs.update(snapshot)
         tickets = {job.ticket for job in self.jobs.live}
         self._offers = {
             ticket: seen for ticket, seen in self._offers.items() if now - seen[1] < PAUSE_SECONDS
         }
-        self._offers |= {agent.ticket: (agent.offer, now) for agent in agents if agent.ticket in tickets}
-        self.jobs.update(agents)
+        self._offers |= {
+            agent.ticket: (agent.offer, now) for agent in snapshot.agents if agent.ticket in tickets
+        }
 
     def fits(self, need: Need) -> bool:
         if need.kind != SANDBOX and not self.profile.native:
@@ -162,7 +164,7 @@ class Scaler:
 
     def step(self) -> None:
         """Submit at most one job for each profile. It blocks while a batch system answers."""
-        self._for_each(lambda supply: supply.update(self._fleet.snapshot().agents, self._clock()))
+        self._for_each(lambda supply: supply.update(self._fleet.snapshot(), self._clock()))
         self._plan(self._fleet.snapshot().waiting)
         self._for_each(lambda supply: supply.scale(self._clock()))
         self.status = [line for supply in self._supplies for line in supply.lines()]

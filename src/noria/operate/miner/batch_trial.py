@@ -176,7 +176,7 @@ class _Trial:
                     f"{job.label} is still {job.state} after {format_duration(self._limit_seconds)}"
                 )
             await asyncio.sleep(0.2)
-            self._jobs.update(self._fleet.snapshot().agents)
+            self._jobs.update(self._fleet.snapshot())
 
     @contextmanager
     def _step(self, name: str, remedy: str, job: Job | None = None) -> Iterator[None]:
