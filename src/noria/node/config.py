@@ -87,6 +87,8 @@ class NodeConfig:
         Memory for jobs, in MiB. It allows one core per GiB. 0 gives native calls and models 75 % of all.
     hours, when_idle
         The local times at which the miner starts units, and whether it also waits until the machine is idle.
+    cores_per_member
+        Most cores that the jobs of one account use at once. 0 means no limit.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
     models
@@ -216,6 +218,7 @@ class NodeConfig:
     job_memory_mb: int = 0
     hours: str = ALWAYS
     when_idle: bool = False
+    cores_per_member: int = 0
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -286,7 +289,9 @@ class NodeConfig:
     def _check_sharing(self) -> None:
         if self.job_memory_mb:
             _within("job_memory_mb", self.job_memory_mb, 1 << 10, 1 << 30)
+        _within("cores_per_member", self.cores_per_member, 0, WORKERS_MAX)
         given = {
+            "cores_per_member": self.cores_per_member,
             "job_memory_mb": self.job_memory_mb,
             "hours": self.hours != ALWAYS,
             "when_idle": self.when_idle,

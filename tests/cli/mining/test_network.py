@@ -82,6 +82,14 @@ def test_a_wrong_chain_creates_nothing(arguments, words, published, capsys):
     assert not Path("new").exists()
 
 
+def test_the_quota_reaches_the_node(published, capsys, monkeypatch):
+    started = []
+    monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config.cores_per_member))
+    for cores, code in (("3", 0), ("-1", 2), ("2000", 2)):
+        assert noria_here(capsys, "mine", "--network", "lab", "--cores-per-member", cores).returncode == code
+    assert started == [3]
+
+
 def test_the_options_for_sharing_reach_the_node(published, capsys, monkeypatch, logind):  # noqa: F811
     started = []
     monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config.share()))

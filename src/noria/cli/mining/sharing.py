@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from noria.cli.shared.quantities import parse_memory
+from noria.node.config import WORKERS_MAX
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.share import check_share
 
@@ -32,17 +33,24 @@ WhenIdleOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class SharingOptions:
-    """The options that give ``job_memory_mb``, ``hours`` and ``when_idle`` of a node's settings."""
+    """The options that give a node's ``job_memory_mb``, ``hours``, ``when_idle`` and quota."""
 
     memory: Annotated[
         str | None, _option(metavar="SIZE", help="Memory for jobs, such as 16GiB.", show_default="auto")
     ] = None
     hours: HoursOption = None
     when_idle: WhenIdleOption = None
+    cores_per_member: Annotated[
+        int | None, _option(min=0, max=WORKERS_MAX, help="Most cores for one account's jobs; 0 for no limit.")
+    ] = None
 
     def settings(self, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Return the `saved` settings with these options, or raise `BadArgument` or `IdleUnknown`."""
-        given: dict[str, Any] = {"hours": self.hours, "when_idle": self.when_idle}
+        given: dict[str, Any] = {
+            "hours": self.hours,
+            "when_idle": self.when_idle,
+            "cores_per_member": self.cores_per_member,
+        }
         memory_bytes = None if self.memory in (None, "auto") else parse_memory(str(self.memory))
         if self.memory is not None:
             given["job_memory_mb"] = (memory_bytes or 0) >> 20

@@ -171,6 +171,7 @@ async def start_market(
         batch_cores=0 if node.fleet is None else node.fleet.batch_cores,
         agent_check=None if node.fleet is None else node.fleet.check,
         native=native,
+        cores_per_member=config.cores_per_member or None,
         gets_logs=partial(gets_logs, node),
     )
     service = MinerService(
