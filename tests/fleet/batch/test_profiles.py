@@ -65,7 +65,7 @@ def test_a_missing_file_and_a_missing_extra_are_named(tmp_path, monkeypatch):
     with pytest.raises(InvalidProfile, match="cannot be read"):
         read_profiles(tmp_path / "none")
     monkeypatch.setattr(profiles, "find_spec", lambda name: None)
-    with pytest.raises(InvalidProfile, match=r"noria\[batch\]"):
+    with pytest.raises(InvalidProfile, match=r"pip install '\.\[batch\]"):
         profiles.require_parsl()
 
 

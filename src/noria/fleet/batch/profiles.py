@@ -109,7 +109,7 @@ class _Table(msgspec.Struct, kw_only=True):
 def require_parsl() -> None:
     """Raise `InvalidProfile` if the extra is not installed."""
     if find_spec("parsl") is None:
-        raise InvalidProfile("batch systems need Parsl: install Noria with its extra, as 'noria[batch]'")
+        raise InvalidProfile("batch systems need Parsl: run `pip install '.[batch]'` in Noria's clone")
 
 
 def check_folder(folder: Path) -> None:
