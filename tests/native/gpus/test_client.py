@@ -53,6 +53,8 @@ async def test_the_price_is_the_lowest_that_suffices_unless_a_miner_has_kept_the
     assert gpu_prices(machines, call, 2)[0] == 40
     assert gpu_prices(machines, replace(call, gpu_memory_bytes=9 * GIB), 1) == [40]
     assert gpu_prices([], call, 1) == [1]
+    assert gpu_prices([miner_with(4, 8, price=128).machine], call, 1) == [128]
+    assert gpu_prices([miner_with(4, 8, price=129).machine], call, 1) == [1]
     job = SimpleNamespace(_machines=machines, settings=SimpleNamespace(choice=SimpleNamespace(replicas=1)))
 
     def price(call):

@@ -6,10 +6,14 @@ It is part of the unit, because a call that reaches its time limit must cost exa
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from noria.market.messages import NativeOffer
 from noria.native.calls import Call
 from noria.native.shapes import shape_lack, shapes_of
+
+UNASKED_CORES_MAX: Final = 128
+"""Eight times the default price. `max_price` does not limit a GPU, so a dearer one needs `gpu_price`."""
 
 
 def gpu_prices(machines: Sequence[NativeOffer], call: Call, replicas: int) -> list[int]:
@@ -20,6 +24,8 @@ def gpu_prices(machines: Sequence[NativeOffer], call: Call, replicas: int) -> li
     asked = sorted(
         each.gpu_cores
         for each in machines
-        if not shape_lack(shapes_of(each), call) and (call.command or call.python in each.pythons)
+        if each.gpu_cores <= UNASKED_CORES_MAX
+        and not shape_lack(shapes_of(each), call)
+        and (call.command or call.python in each.pythons)
     )
     return list(dict.fromkeys([max(asked[:replicas], default=1), *asked]))
