@@ -168,7 +168,7 @@ def test_a_result_that_cannot_travel_is_not_computed_again():
 @pytest.mark.parametrize("method", ["cancel", "stop"])
 def test_a_call_can_be_cancelled_between_its_attempts(method, monkeypatch):
     has_room = LocalJob._has_room
-    monkeypatch.setattr(LocalJob, "_has_room", lambda job: has_room(job) and not job.view().done)
+    monkeypatch.setattr(LocalJob, "_has_room", lambda job, call: has_room(job, call) and not job.view().done)
     with local(retries=5) as executor:
         future = executor.submit_command(["false"])
         while executor.stats().units < 2:
