@@ -398,6 +398,16 @@ async def test_a_call_that_never_ends_is_given_up(monkeypatch):
 
 
 @virtual
+async def test_a_miner_with_agents_gets_time_to_start_a_call_again(monkeypatch):
+    monkeypatch.setattr(assignment, "SETUP_SECONDS", 10)
+    miner = Miner(1, slowness=20.0)
+    miner.machine = msgspec.structs.replace(miner.machine, has_agents=True)
+    async with native_job(miner) as world:
+        (unit,) = await world.run(call_of(4, limit=5))
+    assert unit.error is None
+
+
+@virtual
 async def test_a_cancellation_by_another_process_stops_the_calls(journal):
     miner = Miner(1)
     async with native_job(miner, journal=journal) as world:

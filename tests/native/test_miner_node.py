@@ -43,12 +43,12 @@ USER = PrivateKey(dev_accounts()[0].private_key)
 
 
 @asynccontextmanager
-async def a_node(folder):
+async def a_node(folder, **settings):
     """Start a consenting miner, and yield it with what a scripted requester needs of it."""
     python_runtime()
     network = await asyncio.to_thread(make_quick_network, folder / "net", 1)
     config, _ = load_config(network.config(network.nodes[0]), {}, {})
-    async with FullNode(replace(config, native=True), "test") as node:
+    async with FullNode(replace(config, native=True, **settings), "test") as node:
 
         async def ask(message, peer="boss"):
             request = Request(PROTOCOL, PeerId(peer), encode_message(message))
@@ -59,6 +59,24 @@ async def a_node(folder):
         yield node, SimpleNamespace(ask=ask, domain=domain, key=unlock_account(config)), offer
 
 
+async def hire(node, miner):
+    opening = open_directed_call(
+        program_id=PROGRAM,
+        details_hash=details_hash(NATIVE_DETAILS),
+        session_key=SESSION.address,
+        max_price=2 * PRICE,
+        named=[miner.key.address],
+        replicas=1,
+        public=False,
+        share=10 * NOR,
+    )
+    opened = await TransactionSender(node.access, USER).send_call(JOB_MARKET, opening, 10 * NOR)
+    (job,) = [event.job for event in map(decode_event, opened.logs) if isinstance(event, Opened)]
+    boss = Requester(miner, PROGRAM, job)
+    await boss.hello(details=NATIVE_DETAILS)
+    return boss
+
+
 async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_s_call_ends(tmp_path):
     require_jail()
     async with asyncio.timeout(200), a_node(tmp_path) as (node, miner, offer):
@@ -66,20 +84,8 @@ async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_
         assert await declined(miner.ask(offer)) == "not-member"
         await vouch(founder, USER.address, True)
         assert (await miner.ask(offer)).has_command
-        opening = open_directed_call(
-            program_id=PROGRAM,
-            details_hash=details_hash(NATIVE_DETAILS),
-            session_key=SESSION.address,
-            max_price=2 * PRICE,
-            named=[miner.key.address],
-            replicas=1,
-            public=False,
-            share=10 * NOR,
-        )
-        opened = await TransactionSender(access, USER).send_call(JOB_MARKET, opening, 10 * NOR)
-        (job,) = [event.job for event in map(decode_event, opened.logs) if isinstance(event, Opened)]
-        boss = Requester(miner, PROGRAM, job)
-        await boss.hello(details=NATIVE_DETAILS)
+        boss = await hire(node, miner)
+        job = boss.job
 
         script = "sleep 0.3; echo frame > new; echo done"
         small = {"memory_bytes": 256 << 20, "seconds": 600}

@@ -11,6 +11,7 @@ from noria.fleet.native.machine import FleetMachine
 from noria.fleet.native.messages import NATIVE
 from noria.fleet.native.roster import Roster
 from noria.fleet.native.runner import NativeRunner
+from noria.fleet.origins import Origins
 from noria.native.calls import Call
 from noria.native.machine import MachineSettings
 from noria.native.outputs import split_result, spooled
@@ -39,7 +40,9 @@ class World:
         self._stack = stack
         self._numbers = count()
         packages = Packages(self.folder / "wheels", GIB)
-        self.machine = FleetMachine(made.fleet, local, Roster(self.folder / "roster", {}), packages, GIB)
+        self.machine = FleetMachine(
+            made.fleet, Origins(made.tickets), local, Roster(self.folder / "roster", {}), packages, GIB
+        )
 
     async def add_agent(self, runner=None, devices=(), **fields):
         if runner is None:

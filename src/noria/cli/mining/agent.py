@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.mining.agent_native import AgentNativeOptions
 from noria.cli.mining.events import print_event
 from noria.cli.mining.sharing import HoursOption, WhenIdleOption
 from noria.cli.shared.command import JsonOption, command
@@ -54,6 +55,7 @@ def agent(
     ] = None,
     hours: HoursOption = None,
     when_idle: WhenIdleOption = None,
+    native: AgentNativeOptions,
     json_output: JsonOption = False,
 ) -> None:
     """Lend this machine to a miner.
@@ -72,6 +74,7 @@ def agent(
         lifetime_seconds=None if lifetime is None else parse_seconds(lifetime, "--lifetime"),
         idle_seconds=None if idle_exit is None else parse_seconds(idle_exit, "--idle-exit"),
         name=name,
+        native=native.loan(ticket),
         hours=hours,
         when_idle=bool(when_idle),
     )

@@ -98,7 +98,7 @@ class TermOptions:
             register_enclave=self.enclave.register_enclave is not False,
             no_bond=self.no_bond,
             oracle=self.oracle.settings(),
-            native=self.native.settings(folder),
+            native=self.native.settings(folder, fleet=self.fleet.settings()),
             sharing=self.sharing.settings(),
             fleet=self.fleet.settings(),
         )

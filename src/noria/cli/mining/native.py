@@ -74,10 +74,13 @@ class NativeOptions:
         ),
     ] = None
 
-    def settings(self, keys: Path, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    def settings(
+        self, keys: Path, saved: Mapping[str, Any] | None = None, fleet: Mapping[str, Any] | None = None
+    ) -> dict[str, Any]:
         """Return the `saved` settings with these options. Consent tries the jail and prints the warning.
 
-        `keys` is the folder that calls must never see. ``--no-native`` resets all settings.
+        `keys` is the folder that calls must never see. ``--no-native`` resets all settings. A miner whose
+        `fleet` settings take agents needs no jail of its own.
 
         Raises
         ------
@@ -88,7 +91,7 @@ class NativeOptions:
         given: dict[str, Any] = {
             "native_for": [checksum_address(address_option(each, "--native-for")) for each in listed],
             "native_paths": [str(path.expanduser().absolute()) for path in self.native_paths or ()],
-            "native_pythons": [_interpreter(name) for name in self.native_pythons or ()],
+            "native_pythons": [find_interpreter(name) for name in self.native_pythons or ()],
             "native_storage_mb": self.native_storage and self.native_storage << 10,
             "native_gpus": self.gpus,
             "native_gpu_price": self.gpu_price,
@@ -100,9 +103,18 @@ class NativeOptions:
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
             return dict(saved or {}) if self.native is None else {"native": False, **given}
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
+        from noria.native.machine import JailUnavailable
         from noria.operate.miner.machine import offered_gpus, try_jail
 
-        try_jail(settings, keys.absolute())
+        fleet = fleet or {}
+        if fleet.get("agents_only") and self.gpus not in (None, "none"):
+            raise BadArgument("--agents-only leaves this machine's GPUs unused: give --gpus to `noria agent`")
+        try:
+            try_jail(settings, keys.absolute())
+        except JailUnavailable as error:
+            if fleet.get("agents") is None:
+                raise
+            warn(f"this miner runs native calls only on its agents, because {error}")
         gpus = offered_gpus(settings)
         warn(WARNING)
         if gpus:
@@ -112,7 +124,8 @@ class NativeOptions:
         return settings
 
 
-def _interpreter(name: str) -> str:
+def find_interpreter(name: str) -> str:
+    """Return the absolute path of a program, or raise `BadArgument`."""
     if (found := shutil.which(Path(name).expanduser())) is None:
         raise BadArgument(f"--native-python {name!r:.80} is not a program: give a path like /usr/bin/python3")
     return str(Path(found).absolute())

@@ -138,12 +138,13 @@ def up(
         from noria.operate.network.group import process
 
         process.change_reporter_programs(folder, programs, report)
-        member = process.change_native(folder, member, native.settings(folder, member.native), report)
         agents = fleet.settings(member.fleet, is_off=no_agents)
+        member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
         member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
+    agents = fleet.settings(saved_fleet(folder), is_off=no_agents)
     options = LocalOptions(
         nodes=nodes,
         units=units,
@@ -152,8 +153,8 @@ def up(
         gateway=GATEWAY_PORT if given is None else 0,
         hosting=hosting,
         programs=programs,
-        fleet=fleet.settings(saved_fleet(folder), is_off=no_agents),
-        settings=reporting | native.settings(folder) | sharing.settings(),
+        fleet=agents,
+        settings=reporting | native.settings(folder, fleet=agents) | sharing.settings(),
     )
     return announce(start_network(folder, options, report, until, wait_seconds), folder)
 

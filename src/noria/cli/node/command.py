@@ -166,7 +166,8 @@ def node(
     # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
     given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
     given |= asdict(given.pop("fleet")) | given.pop("sharing").settings()
-    settings, _ = load_settings(config, given | native.settings(data_dir or NodeConfig().data_dir))
+    given |= native.settings(data_dir or NodeConfig().data_dir, fleet=asdict(fleet))
+    settings, _ = load_settings(config, given)
     from noria.operate.servers.full_node import serve
 
     serve(settings, printer())

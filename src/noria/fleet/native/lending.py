@@ -58,7 +58,7 @@ def lend(loan: NativeLoan, offer: Offer, folder: Path) -> Iterator[tuple[NativeR
             pythons=loan.pythons,
             hidden=loan.hidden,
             niceness=job_niceness(),
-            gpus=() if loan.gpus is None else find_gpus(loan.gpus),
+            gpus=find_gpus(loan.gpus),
         )
         with closing(NativeRunner(settings, half)) as runner:
             yield runner, with_native(offer, settings)

@@ -17,6 +17,8 @@ from noria.fleet.native.downloads import Downloads
 from noria.fleet.native.offers import need_of, place_of
 from noria.fleet.native.roster import Roster
 from noria.fleet.native.work import CallWork, FleetRun
+from noria.fleet.origins import Origins
+from noria.fleet.tickets import TicketsUnavailable
 from noria.native.calls import FOLDER_BYTES_MAX, OUTPUT_BYTES_MAX, Call
 from noria.native.machine import Machine
 from noria.native.miner.places import Cluster, Place, lack
@@ -46,9 +48,16 @@ class FleetMachine(Cluster):
     """
 
     def __init__(
-        self, fleet: Fleet, local: Machine | None, roster: Roster, packages: Packages, storage_bytes: int
+        self,
+        fleet: Fleet,
+        origins: Origins,
+        local: Machine | None,
+        roster: Roster,
+        packages: Packages,
+        storage_bytes: int,
     ) -> None:
         self._fleet = fleet
+        self._origins = origins
         self._local = local
         self._roster = roster
         self._put_bytes_max = min(storage_bytes, FOLDER_BYTES_MAX) + OUTPUT_BYTES_MAX
@@ -91,6 +100,13 @@ class FleetMachine(Cluster):
         work.run.withdraw = self._fleet.submit(work, work.finish)
         self._fitted_at[work] = time.monotonic()
         return work.run
+
+    def is_distrusted(self, ticket: str) -> bool:
+        """Return whether a ticket is revoked or suspended, or the tickets cannot be read."""
+        try:
+            return self._origins.is_distrusted(ticket)
+        except TicketsUnavailable:
+            return True
 
     def release(self, owner: int) -> None:
         """End an owner's idle jails on this machine, from any thread. Agents end theirs after a minute."""

@@ -56,6 +56,11 @@ class FleetRun(QueuedRun):
         return not self.done() and (self.lease is None or self.lease.is_over)
 
     @property
+    def ticket(self) -> str | None:
+        """That of the agent with the latest attempt."""
+        return None if self.lease is None else self.lease.ticket
+
+    @property
     def note(self) -> str:
         """What the call waits for."""
         if self.is_waiting:

@@ -102,6 +102,11 @@ class AgentCheck:
         )
         self._unsigned[unit] = ticket
 
+    def note_call(self, unit: OrderedUnit, finished: FinishedUnit) -> None:
+        """Remember which ticket, if any, has finished a native call. Nobody can repeat one."""
+        if unit.native is not None and unit.native.ticket is not None:
+            self.note(unit, finished, unit.native.ticket)
+
     def sweep(self) -> None:
         """Discard the unsigned results of distrusted tickets. Call this about once a second."""
         self._unsigned = {

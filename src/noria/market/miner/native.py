@@ -58,6 +58,10 @@ class NativeOrder(Protocol):
         """Whether the started call waits for a machine of the cluster."""
 
     @property
+    def ticket(self) -> str | None:
+        """That of the agent that has finished the run, unless the run is paid."""
+
+    @property
     def note(self) -> str:
         """What the call waits for after its start; empty while it runs."""
 

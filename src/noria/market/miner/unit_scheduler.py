@@ -292,6 +292,9 @@ class UnitScheduler:
 
     def unplaced(self, assignment: Assignment) -> int:
         """Return how many of an assignment's started units wait for a machine of the cluster."""
+        if assignment.is_native and self._cluster is not None:
+            started = (unit.native for unit in assignment.units.values() if unit.state is UnitStage.RUNNING)
+            return sum(call.is_waiting for call in started if call is not None)
         return assignment.running if self._is_for_cluster(assignment) and not self.workers else 0
 
     def note(self, assignment: Assignment) -> str:
@@ -418,6 +421,8 @@ class UnitScheduler:
 
     def _begin(self, unit: OrderedUnit) -> None:
         if unit.native is not None:
+            if self._agent_check is not None:
+                unit.repeat = partial(self._agent_check.note_call, unit)
             unit.native.start(unit).add_done_callback(partial(self._on_future_done, unit))
             return
         if self.lacks_key(unit.assignment):

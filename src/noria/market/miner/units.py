@@ -114,7 +114,7 @@ class OrderedUnit:
         if self.finished is not None:
             return self.finished.milliseconds / 1000 + 0.001
         if self.native is not None:
-            has_begun = self.state is UnitStage.RUNNING
+            has_begun = self.state is UnitStage.RUNNING and not self.native.is_waiting
         else:
             has_begun = self.future is not None and (self.future.running() or self.future.done())
         return time.monotonic() - self.begun_seconds if has_begun else 0.0

@@ -59,6 +59,9 @@ REPEATS_MAX: Final = 3
 RETRY_SECONDS: Final = 1.0
 SETUP_SECONDS: Final = 3_600.0
 """How long a miner may install packages and copy files, on top of a call's time limit."""
+AGENT_ATTEMPTS: Final = 10
+AGENT_WAIT_SECONDS: Final = 7 * 24 * 3_600.0
+"""A miner with agents may start a call again, and its counts do not say which calls wait."""
 
 
 class NativeAssignment:
@@ -300,7 +303,10 @@ class NativeAssignment:
             else:
                 waits = self.lacks_room
             attempt.queued_seconds = attempt.queued_seconds + seconds if waits else 0.0
-            if attempt.ran_seconds > attempt.unit.call.seconds + SETUP_SECONDS:
+            limit_seconds = attempt.unit.call.seconds + SETUP_SECONDS
+            if self.machine.has_agents:
+                limit_seconds = AGENT_ATTEMPTS * limit_seconds + AGENT_WAIT_SECONDS
+            if attempt.ran_seconds > limit_seconds:
                 self.give_up(attempt, "has not ended the call long after its time limit")
 
     # ------------------------------------------------------------ connection state

@@ -194,11 +194,19 @@ class Host:
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
+        self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
         if problem and not (order.is_known and isinstance(self._machine, Cluster)):
             return Refused(unit.number, "machine", f"this miner {problem}")
         self._owners.add(assignment.record.id)
         return order
+
+    def _forget_if_distrusted(self, key: Key) -> None:
+        kept = self._kept.results.get(key)
+        if kept is None or kept.ticket is None or kept.is_paid:
+            return
+        if not isinstance(self._machine, Cluster) or self._machine.is_distrusted(kept.ticket):
+            self._kept.delete(key)
 
     # ------------------------------------------------------------ results
 

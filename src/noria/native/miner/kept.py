@@ -51,6 +51,8 @@ class KeptResult(msgspec.Struct):
         The Unix time at which that assignment's job was first seen to be over; 0 until then.
     is_spare
         Whether it is acknowledged, but stays while there is room.
+    ticket
+        That of the agent that has run the call, if any.
     """
 
     file: str
@@ -67,6 +69,7 @@ class KeptResult(msgspec.Struct):
     is_paid: bool = False
     is_acknowledged: bool = False
     is_spare: bool = False
+    ticket: str | None = None
 
     @property
     def size(self) -> int:

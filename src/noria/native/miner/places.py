@@ -28,6 +28,11 @@ class QueuedRun(Run):
 
     @property
     @abstractmethod
+    def ticket(self) -> str | None:
+        """That of the agent with the latest attempt; None for the miner's own machine."""
+
+    @property
+    @abstractmethod
     def is_waiting(self) -> bool:
         """Whether no machine has the call."""
 
@@ -52,6 +57,10 @@ class Cluster(ABC):
         is_wanted: Callable[[], bool],
     ) -> QueuedRun:
         """Queue a call. It gets a machine only while `is_wanted`, which any thread may call."""
+
+    @abstractmethod
+    def is_distrusted(self, ticket: str) -> bool:
+        """Return whether a ticket is revoked or suspended."""
 
     @abstractmethod
     def release(self, owner: int) -> None:

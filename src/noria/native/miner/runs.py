@@ -116,6 +116,11 @@ class CallOrder:
         return running is not None and running.is_waiting
 
     @property
+    def ticket(self) -> str | None:
+        """That of the agent that has finished the run, unless the run is paid."""
+        return None if self.kept is None or self.kept.is_paid else self.kept.ticket
+
+    @property
     def note(self) -> str:
         """What the started call waits for."""
         running = self.runs.running.get(self.key)
@@ -346,6 +351,7 @@ class Runs:
             milliseconds=ended.milliseconds,
             is_resumable=call.is_resumable,
             assignment=running.assignment,
+            ticket=running.run.ticket if isinstance(running.run, QueuedRun) else None,
         )
         self.kept.add(key, kept)
         log("native_call_ended", status=ended.status.name.lower(), seconds=ended.milliseconds / 1000)

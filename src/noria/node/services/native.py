@@ -21,6 +21,7 @@ from noria.native.gpus.discovery import find_gpus
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
 from noria.native.miner.host import Host
 from noria.native.miner.kept import KeptResults
+from noria.native.miner.places import Cluster
 from noria.native.packages import Packages
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
@@ -33,7 +34,7 @@ _log = structlog.get_logger(__name__)
 
 
 async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Host | None:
-    """Return the host for native calls, or None without a working jail.
+    """Return the host for native calls, or None without a working jail or a port for agents.
 
     Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``.
     """
@@ -73,8 +74,14 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         gpu_cores=config.native_gpu_price or GPU_CORES,
     )
     packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)
-    machine = await asyncio.to_thread(Machine, settings, packages)
-    stack.push_async_callback(asyncio.to_thread, machine.close)
+    machine: Machine | Cluster
+    if node.fleet is None:
+        machine = await asyncio.to_thread(Machine, settings, packages)
+        stack.push_async_callback(asyncio.to_thread, machine.close)
+    else:
+        from noria.node.services.native_agents import start_cluster
+
+        machine = await start_cluster(node, settings, packages, stack)
     uploads = await asyncio.to_thread(
         UploadStore,
         folder,

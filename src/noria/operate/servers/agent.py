@@ -12,16 +12,21 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from noria.fleet.agent.sandbox import SandboxRunner, agent_cache
 from noria.fleet.agent.service import Agent
 from noria.fleet.agent.task import Runner
 from noria.fleet.messages import SANDBOX, Offer
+from noria.fleet.native.lending import NativeLoan, lend
+from noria.fleet.native.messages import NATIVE
 from noria.fleet.tickets import CORES_MAX, Ticket, read_ticket
+from noria.native.machine import JailUnavailable
 from noria.operate.miner.events import Event, EventReporter
 from noria.primitives.errors import BadArgument
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.limits import total_cores, total_memory_bytes
-from noria.primitives.machine.share import UNIT_BYTES, check_share
+from noria.primitives.machine.share import MEMORY_SHARE, UNIT_BYTES, check_share
 from noria.primitives.text import one_line
 from noria.work.folders import compiled_folder
 from noria.work.workers import WorkerPool
@@ -43,6 +48,8 @@ class AgentSettings:
         The agent leaves after this time in all, or without work.
     hours, when_idle
         When the agent works; see `check_share`.
+    native
+        What it lends to native calls, if it runs any.
     """
 
     ticket: Path
@@ -55,6 +62,7 @@ class AgentSettings:
     name: str | None = None
     hours: str | None = None
     when_idle: bool = False
+    native: NativeLoan | None = None
 
 
 def serve_agent(settings: AgentSettings, on_event: Callable[[Event], None]) -> None:
@@ -97,6 +105,18 @@ async def _serve(ticket: Ticket, settings: AgentSettings, reporter: EventReporte
         pool = WorkerPool(offer.cores, cache=cache, niceness=share.niceness)
         stack.push_async_callback(asyncio.to_thread, pool.close, cancel_queued=True, stop_running=True)
         runners: dict[str, Runner] = {SANDBOX: SandboxRunner(pool, offer)}
+        if settings.native is not None:
+            lent = (
+                offer
+                if settings.memory_bytes
+                else replace(offer, memory_bytes=int(MEMORY_SHARE * memory_bytes))
+            )
+            try:
+                runners[NATIVE], offer = stack.enter_context(lend(settings.native, lent, folder))
+            except JailUnavailable as error:
+                reporter.warn(f"this agent runs only sandbox units, because {error}")
+            except ValueError as error:
+                raise BadArgument(str(error)) from None
         agent = Agent(
             ticket,
             offer,

@@ -106,7 +106,7 @@ class MemberOptions:
             service=self.service,
             hosting=self.hosting,
             oracle=self.oracle.settings() or None,
-            native=self.native.settings(self.folder or group_folder(), member.native),
+            native=self.native.settings(self.folder or group_folder(), member.native, member.fleet),
             sharing=self.sharing.settings(member.sharing),
             **asdict(self.enclave),
             **others,

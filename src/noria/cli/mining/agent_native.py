@@ -1,0 +1,78 @@
+"""The options with which an agent's owner lets the miner's members run native code."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from noria.cli.mining.native import find_interpreter
+from noria.cli.shared.output import warn
+from noria.primitives.errors import BadArgument
+
+if TYPE_CHECKING:
+    from noria.fleet.native.lending import NativeLoan
+
+WARNING: Final = (
+    "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "
+    "it can then take the ticket and this user's files: keep the kernel updated"
+)
+_option: Final = partial(typer.Option, rich_help_panel="Native code")
+
+
+@dataclass(frozen=True, slots=True)
+class AgentNativeOptions:
+    """The options that give a `noria.fleet.native.lending.NativeLoan`."""
+
+    native: Annotated[bool, _option("--native", help="Run the members' programs in a jail.")] = False
+    native_paths: Annotated[
+        list[Path] | None,
+        _option("--native-path", metavar="FOLDER", help="Let calls read this folder. May be repeated."),
+    ] = None
+    native_pythons: Annotated[
+        list[str] | None,
+        _option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
+    ] = None
+    native_hide: Annotated[
+        list[Path] | None,
+        _option(metavar="PATH", help="Refuse to start if calls could read this. May be repeated."),
+    ] = None
+    native_storage: Annotated[
+        int | None,
+        _option(
+            metavar="GIB",
+            min=1,
+            help="Disk space for calls' files and packages, in GiB.",
+            show_default="half the free space",
+        ),
+    ] = None
+    gpus: Annotated[
+        str | None,
+        _option(metavar="all|0,1", help="Lend these GPUs, and so expose their driver. Experimental."),
+    ] = None
+
+    def loan(self, ticket: Path) -> NativeLoan | None:
+        """Return what the agent lends, with a warning; None without consent. May raise `BadArgument`."""
+        if not self.native:
+            if (
+                self.native_paths
+                or self.native_pythons
+                or self.native_hide
+                or self.native_storage
+                or self.gpus
+            ):
+                raise BadArgument("--gpus, --native-path, -python, -hide and -storage need --native: add it")
+            return None
+        from noria.fleet.native.lending import NativeLoan
+
+        warn(WARNING)
+        return NativeLoan(
+            paths=tuple(path.expanduser() for path in self.native_paths or ()),
+            pythons=tuple(Path(find_interpreter(name)) for name in self.native_pythons or ()),
+            hidden=tuple(path.expanduser() for path in (ticket, *(self.native_hide or ()))),
+            storage_bytes=self.native_storage and self.native_storage << 30,
+            gpus=self.gpus,
+        )

@@ -1,0 +1,69 @@
+"""Lets a miner with agents run its members' native calls on all its machines."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+
+from noria.fleet.batch.profiles import Profile, read_profiles
+from noria.fleet.native.machine import FleetMachine
+from noria.fleet.native.offers import features_of, with_native
+from noria.fleet.native.roster import Roster
+from noria.fleet.origins import Origins
+from noria.native.machine import JailUnavailable, Machine, MachineSettings
+from noria.native.packages import Packages
+from noria.primitives.concurrency.background import BackgroundTasks
+
+if TYPE_CHECKING:
+    from noria.node.full import FullNode
+
+_log = structlog.get_logger(__name__)
+
+
+async def start_cluster(
+    node: FullNode, settings: MachineSettings, packages: Packages, stack: AsyncExitStack
+) -> FleetMachine:
+    """Return the machines for native calls, which `stack` closes. The miner needs no jail of its own."""
+    assert node.fleet is not None
+    fleet = node.fleet.fleet
+    local = None
+    if (own := fleet.snapshot().own) is not None:
+        try:
+            local = await asyncio.to_thread(Machine, settings, packages)
+        except JailUnavailable as error:
+            node.native_problem = f"this miner runs native calls only on its agents: {error}"
+            _log.warning("native_only_on_agents", reason=str(error))
+        else:
+            stack.push_async_callback(asyncio.to_thread, local.close)
+            fleet.set_own(await asyncio.to_thread(with_native, own.offer, settings))
+    roster = await asyncio.to_thread(_roster, node, settings)
+    cluster = FleetMachine(
+        fleet, Origins(node.fleet.tickets), local, roster, packages, settings.storage_bytes
+    )
+    stack.callback(cluster.close)
+    tasks = BackgroundTasks("native agents")
+    stack.push_async_callback(tasks.stop)
+    tasks.spawn(cluster.watch())
+    return cluster
+
+
+def _roster(node: FullNode, settings: MachineSettings) -> Roster:
+    profiles = () if node.config.batch is None else read_profiles(node.config.batch)
+    guesses = {profile: _guess(profile, settings) for profile in profiles if profile.native}
+    return Roster(node.folder.fleet / "native-agents", guesses)
+
+
+def _guess(profile: Profile, settings: MachineSettings) -> frozenset[str]:
+    """Return the features that a profile's agent would have on this machine."""
+    words = [part for word in profile.agent_options for part in word.split("=", 1)]
+    paths = [Path(value) for flag, value in pairwise(words) if flag == "--native-path"]
+    pythons = [Path(value) for flag, value in pairwise(words) if flag == "--native-python"]
+    # Only the compute nodes may have these.
+    with suppress(ValueError):
+        return features_of([*settings.paths, *paths], [*settings.pythons, *pythons])
+    return features_of(settings.paths, settings.pythons)
