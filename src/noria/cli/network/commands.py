@@ -131,6 +131,7 @@ def up(
     folder, member = find_folder(given if nodes is None and not local else given or DEFAULT_FOLDER)
     if member is not None:
         _check_for_group(folder, member, local, bool(reporting), hosting)
+    agents = fleet.settings(saved_fleet(folder) if member is None else member.fleet, is_off=no_agents)
     programs = install_programs(reporter_program)
     report = printer(json_output)
     if member is not None:
@@ -138,13 +139,11 @@ def up(
         from noria.operate.network.group import process
 
         process.change_reporter_programs(folder, programs, report)
-        agents = fleet.settings(member.fleet, is_off=no_agents)
         member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
         member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
-    agents = fleet.settings(saved_fleet(folder), is_off=no_agents)
     options = LocalOptions(
         nodes=nodes,
         units=units,

@@ -37,7 +37,7 @@ class NativeLoan:
 
 
 @contextmanager
-def lend(loan: NativeLoan, offer: Offer, folder: Path) -> Iterator[tuple[NativeRunner, Offer]]:
+def lend(loan: NativeLoan, offer: Offer, folder: Path, *hidden: Path) -> Iterator[tuple[NativeRunner, Offer]]:
     """Give a runner with a private subfolder of `folder`, and the offer that includes it. Blocks.
 
     Raises
@@ -56,7 +56,7 @@ def lend(loan: NativeLoan, offer: Offer, folder: Path) -> Iterator[tuple[NativeR
             storage_bytes=half,
             paths=loan.paths,
             pythons=loan.pythons,
-            hidden=loan.hidden,
+            hidden=(*loan.hidden, *hidden),
             niceness=job_niceness(),
             gpus=find_gpus(loan.gpus),
         )

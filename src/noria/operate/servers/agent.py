@@ -112,7 +112,7 @@ async def _serve(ticket: Ticket, settings: AgentSettings, reporter: EventReporte
                 else replace(offer, memory_bytes=int(MEMORY_SHARE * memory_bytes))
             )
             try:
-                runners[NATIVE], offer = stack.enter_context(lend(settings.native, lent, folder))
+                runners[NATIVE], offer = stack.enter_context(lend(settings.native, lent, folder, cache))
             except JailUnavailable as error:
                 reporter.warn(f"this agent runs only sandbox units, because {error}")
             except ValueError as error:
