@@ -10,12 +10,13 @@ from noria import NativeExecutor, NoMachine
 from tests.cli.command import NORIA
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
-from tests.fleet.test_processes import SECONDS, Lab
+from tests.fleet.test_processes import Lab
 from tests.native.detached.test_scripts import sleeper
 from tests.native.jails import require_jail
 from tests.node.networks import call, wait_for
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(900)]
+SECONDS = 60
 SMALL = {"time_limit": "10m", "memory": "256 MiB"}
 
 
@@ -72,7 +73,8 @@ def test_a_detached_queue_outlives_its_client_and_its_agent(lab):
         executor.submit(abs, -1).result(SECONDS)
     options = {"resume": "sweep", "detach": "1d", **SMALL}
     with NativeExecutor("100 NOR", **options) as executor:
-        executor.map(sleeper(4), range(3))
+        for number in range(3):
+            executor.submit(sleeper(4), number)
         executor.leave(timeout=SECONDS)
     wait_for("a running call", lambda: lab.native()["running"], SECONDS)
     first.terminate()
@@ -83,5 +85,5 @@ def test_a_detached_queue_outlives_its_client_and_its_agent(lab):
     lab.agent("second")
     wait_for("the results", lambda: lab.native()["kept"] == 3, SECONDS)
     with NativeExecutor("100 NOR", **options) as executor:
-        assert list(executor.map(sleeper(4), range(3))) == [0, 1, 2]
+        assert [executor.submit(sleeper(4), number).result(SECONDS) for number in range(3)] == [0, 1, 2]
     assert lab.network.log(lab.network.nodes[0]).read_text().count("native_call_ended") == 3
