@@ -29,8 +29,8 @@ from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
 from noria.operate.network.group.folder import OUTPUT, Member, find_member, has_chain, require_unused
 from noria.operate.network.group.inviting import describe
-from noria.operate.network.group.service import NORIA
 from noria.operate.reports import Progress, Report
+from noria.operate.systemd import NORIA
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.types import Hash32
 from noria.work.runtimes import RuntimeProblem, installed
