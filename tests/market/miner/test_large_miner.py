@@ -3,6 +3,7 @@
 import asyncio
 from concurrent.futures import CancelledError
 from contextlib import AsyncExitStack
+from unittest.mock import Mock
 
 import pytest
 
@@ -245,3 +246,19 @@ async def test_calls_that_never_end_leave_other_jobs_a_place_in_the_cluster(star
     for boss in bosses:
         await boss.order(*[call(boss, 100 * boss.job + number) for number in range(20)])
     assert await running(*bosses, await hire(world.miner, 20, 3)) == [12, 4, 3]
+
+
+async def test_a_model_that_fills_the_queue_leaves_other_jobs_a_place(start, hire, modules):
+    miner = await start(8)
+    model = Mock(source=modules[0])
+    miner.service._assignments.scheduler.model = lambda each: model if each.record.job == 1 else None
+    assert await running(await hire(miner, 20), await hire(miner, 20, 2)) == [16, 4]
+
+
+async def test_the_wait_for_the_first_agent_is_no_worker_time(start, hire):
+    miner = await start(0)
+    await hire(miner, 1)
+    unit = miner.service.status().assignments[0].units[0]
+    unit.begun_seconds -= 1000
+    miner.cluster.resize(1)
+    assert unit.spent_seconds < 100

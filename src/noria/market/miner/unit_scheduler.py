@@ -28,6 +28,7 @@ from noria.market.miner.context import MinerContext
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.native import NativeHost
 from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, ClusterLoad
+from noria.market.miner.scheduling.machine import MachineLoad, lacks_gpus
 from noria.market.miner.scheduling.turns import Turns
 from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
@@ -173,9 +174,10 @@ class UnitScheduler:
 
     def _resize(self, workers: int) -> None:
         assert self._cluster is not None
-        self._ordinary.workers = workers
-        if workers:
+        if not self.workers:
             self._cluster.end_waits()
+            self._turns.restart()
+        self._ordinary.workers = workers
         for assignment in self._assignments.values():
             self._widen(assignment)
             assignment.notify()
@@ -228,54 +230,6 @@ class UnitScheduler:
 
     def _is_for_cluster(self, assignment: Assignment) -> bool:
         return self._cluster is not None and assignment.keys is None
-
-    def _within_cluster(self, ready: list[Assignment], cluster: ClusterLoad) -> list[Assignment]:
-        jobs = sum(bool(each.units) for each in self._assignments.values())
-        return [
-            each
-            for each in ready
-            if _needs_no_cores(each)
-            or cluster.has_room(each.next_unit, self.workers, self._turns.job_cores(each), jobs)
-        ]
-
-    def _fitting(self, ready: list[Assignment]) -> list[Assignment]:
-        """Hold back all models while the one whose turn it is lacks memory, so that it cannot starve."""
-        models = {each: model for each in ready if (model := self.model(each)) is not None}
-        if self.models is None or not models:
-            return ready
-        if self.models.fit([*self._model_units.values(), models[min(models, key=self._turns.rank)]]):
-            return ready
-        return [each for each in ready if each not in models]
-
-    def _with_cores(self, ready: list[Assignment], host: NativeHost) -> list[Assignment]:
-        """Hold back what lacks cores, and what would take those for which an earlier turn waits."""
-        calls = {each: call for each in ready if (call := each.next_call) is not None}
-        startable = list(filter(_needs_no_cores, ready))
-        in_pool = self._ordinary.in_pool
-        load = host.load
-        is_blocked = False
-        are_gpus_promised = False
-        for each in sorted(set(ready).difference(startable), key=self._turns.rank):
-            if (call := calls.get(each)) is None:
-                if self._fits_beside(host.reserved_bytes, self.model(each)):
-                    fits = not load or load + in_pool < self.workers
-                    return [*startable, each] if fits else startable
-            elif call.lacks_gpus or (call.gpus and are_gpus_promised):
-                # This turn gets the next free GPUs, and leaves the cores to others until then.
-                are_gpus_promised = True
-                continue
-            elif not is_blocked and (needed := call.load()) <= self.workers:
-                fits = needed + in_pool <= self.workers
-                fits = fits and self._fits_beside(host.reserved_bytes + call.memory_bytes, None)
-                return [*startable, each] if fits else startable
-            # Calls may block this turn for hours. No more of them start, but the sandbox uses idle cores.
-            is_blocked = True
-        return startable
-
-    def _fits_beside(self, reserved_bytes: int, model: OfferedModel | None) -> bool:
-        """Return whether the running models, with `model` if given, fit beside the memory of native calls."""
-        models = [*self._model_units.values(), *filter(None, [model])]
-        return self.models is None or not models or self.models.fit(models, reserved_bytes)
 
     def _leave_pool(self, unit: OrderedUnit, seconds: float = 0.0) -> None:
         self._turns.end(unit, seconds)
@@ -376,19 +330,22 @@ class UnitScheduler:
         while not self._closed and (
             self._ordinary.has_room or self._confidential.has_room or self.native or cluster
         ):
-            ready = [each for each in self._assignments.values() if self._is_ready(each)]
+            ready = sorted(filter(self._is_ready, self._assignments.values()), key=self._turns.rank)
+            models = self._model_units.values()
             if cluster is None:
-                ready = self._fitting(ready)
-                startable = ready if self.native is None else self._with_cores(ready, self.native)
+                machine = MachineLoad(self.workers, self._ordinary.in_pool, self.models, self.model, models)
+                ready = machine.with_memory(ready)
+                startable = ready if self.native is None else machine.with_cores(ready, self.native)
             else:
-                startable = self._within_cluster(ready, cluster)
+                jobs = sum(bool(each.units) for each in self._assignments.values())
+                startable = cluster.with_room(ready, self._turns, self.workers, jobs, has_models=bool(models))
             if not startable:
                 if self.native is not None:
                     is_waiting = bool(ready) or self._is_crowded(self.native)
-                    only_for_gpus = cluster is None and all(map(_lacks_gpus, ready))
+                    only_for_gpus = cluster is None and all(map(lacks_gpus, ready))
                     self.native.set_waiting(is_waiting, only_for_gpus=only_for_gpus)
                 return
-            self._take_turn(min(startable, key=self._turns.rank))
+            self._take_turn(startable[0])
 
     def _is_crowded(self, host: NativeHost) -> bool:
         """Return whether ordered work may wait in the cluster's queue for the cores of orphans."""
@@ -598,20 +555,11 @@ class UnitScheduler:
             self.fill()
 
 
-def _lacks_gpus(assignment: Assignment) -> bool:
-    return (call := assignment.next_call) is not None and call.lacks_gpus
-
-
-def _needs_no_cores(assignment: Assignment) -> bool:
-    """Return whether the next unit runs in the enclave, or is a call that has started before."""
-    call = assignment.next_call
-    return assignment.keys is not None or (call is not None and call.is_known)
-
-
 def _run_seconds(unit: OrderedUnit, future: Future[FinishedUnit]) -> float:
     """Return for how long a unit has had its cores, however it has ended."""
     if not future.cancelled() and future.exception() is None:
         return future.result().milliseconds / 1000 + 0.001
-    if unit.future is not None and unit.future.cancelled() and not unit.future.is_stopping:
+    # `UnitFuture.cancelled` is also true for a unit that was stopped after its start.
+    if unit.future is not None and Future.cancelled(unit.future):
         return 0.0
     return unit.spent_seconds

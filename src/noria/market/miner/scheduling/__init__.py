@@ -1,1 +1,1 @@
-"""The rules that `noria.market.miner.unit_scheduler` applies: fair turns, and the room in a cluster."""
+"""The rules that `noria.market.miner.unit_scheduler` applies: fair turns, and the room for a unit."""

@@ -9,6 +9,8 @@ from weakref import WeakKeyDictionary
 
 from noria.market.messages import INLINE_BYTES_MAX
 from noria.market.miner.assignment import Assignment
+from noria.market.miner.scheduling.machine import needs_no_cores
+from noria.market.miner.scheduling.turns import Turns
 from noria.market.miner.units import OrderedUnit
 from noria.work.workers import UnitPool
 
@@ -62,17 +64,24 @@ class ClusterLoad:
         if unit.native is not None:
             self._call_cores += sign * unit.cores
 
-    def has_room(self, unit: OrderedUnit, workers: int, job_cores: int, jobs: int) -> bool:
-        """Return whether to submit a unit whose job has `job_cores` submitted, while `jobs` have work."""
-        if self._input_bytes >= INPUT_BYTES_MAX and unit.input_bytes > INLINE_BYTES_MAX:
-            return False
+    def with_room(
+        self, ready: list[Assignment], turns: Turns, workers: int, jobs: int, *, has_models: bool
+    ) -> list[Assignment]:
+        """Return the assignments that may submit their next unit, while `jobs` have work."""
         workers = workers or COLD_WORKERS
-        # Calls that wait for a rare machine can fill the queue while cores are idle.
-        if self._call_cores and job_cores < workers / jobs:
-            return True
-        if unit.native is not None and self._call_cores >= CALLS_SHARE * workers:
-            return False
-        return not self.is_full(workers)
+        # Calls and models that wait for a rare machine can fill the queue while cores are idle.
+        assured_cores = workers / max(1, jobs) if self._call_cores or has_models else 0
+
+        def has_room(unit: OrderedUnit) -> bool:
+            if self._input_bytes >= INPUT_BYTES_MAX and unit.input_bytes > INLINE_BYTES_MAX:
+                return False
+            if turns.job_cores(unit.assignment) < assured_cores:
+                return True
+            if unit.native is not None and self._call_cores >= CALLS_SHARE * workers:
+                return False
+            return not self.is_full(workers)
+
+        return [each for each in ready if needs_no_cores(each) or has_room(each.next_unit)]
 
     def is_full(self, workers: int) -> bool:
         """Return whether no further unit starts in its turn."""

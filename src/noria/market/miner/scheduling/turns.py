@@ -35,7 +35,6 @@ class _Charge:
     cores: int
     priced_cores: int
     seconds: float
-    begun_at: float
 
 
 @dataclass(slots=True)
@@ -72,11 +71,10 @@ class Turns:
         """Charge the estimate for a unit that starts. One out of turn leaves the others their claims."""
         account = self._account(unit.assignment)
         job = self._job(unit.assignment)
-        now = self._clock()
         seconds = job.unit_seconds
-        if (oldest := next(iter(job.charges.values()), None)) is not None:
-            seconds = max(seconds, now - oldest.begun_at)
-        job.charges[unit] = _Charge(account, unit.cores, unit.priced_cores, seconds, now)
+        if (oldest := next(iter(job.charges), None)) is not None:
+            seconds = max(seconds, self._clock() - oldest.begun_seconds)
+        job.charges[unit] = _Charge(account, unit.cores, unit.priced_cores, seconds)
         # Neither an idle account nor an idle job accumulates a claim to worker time.
         begun_seconds = max(self._virtual_seconds, account.spent_seconds)
         if is_in_turn:
@@ -95,6 +93,12 @@ class Turns:
         for payer in (charge.account, job):
             payer.spent_seconds += charge.priced_cores * (seconds - charge.seconds)
             payer.cores -= charge.cores
+
+    def restart(self) -> None:
+        """Count all started units from now, because they have had no cores."""
+        for job in self._jobs.values():
+            for unit in job.charges:
+                unit.begun_seconds = self._clock()
 
     def _account(self, assignment: Assignment) -> _Account:
         requester = assignment.job.requester
