@@ -71,18 +71,24 @@ def test_a_detached_queue_outlives_its_client_and_its_agent(lab):
     first = lab.agent("first")
     with pytest.raises(NoMachine, match=r"3,\d+ s, not 7,200 s"), NativeExecutor(time_limit="2h") as executor:
         executor.submit(abs, -1).result(SECONDS)
+    roster = lab.network.node_folder(lab.network.nodes[0]) / "fleet" / "native-agents"
+    wait_for("the roster", roster.exists, SECONDS)
+    first.terminate()
+    assert first.wait(SECONDS) == 0
+
     options = {"resume": "sweep", "detach": "1d", **SMALL}
     with NativeExecutor("100 NOR", **options) as executor:
         for number in range(3):
             executor.submit(sleeper(4), number)
         executor.leave(timeout=SECONDS)
+    preempted = lab.agent("preempted")
     wait_for("a running call", lambda: lab.native()["running"], SECONDS)
-    first.terminate()
-    assert first.wait(SECONDS) == 0
-    assert list((lab.folder / "first").iterdir()) == []
+    preempted.terminate()
+    assert preempted.wait(SECONDS) == 0
+    assert list((lab.folder / "preempted").iterdir()) == []
     assert lab.native()["running"] == 0
 
-    lab.agent("second")
+    lab.agent("last")
     wait_for("the results", lambda: lab.native()["kept"] == 3, SECONDS)
     with NativeExecutor("100 NOR", **options) as executor:
         assert [executor.submit(sleeper(4), number).result(SECONDS) for number in range(3)] == [0, 1, 2]
