@@ -99,7 +99,12 @@ async def test_a_lost_attempt_leaves_no_time_and_no_bytes_in_the_result(world):
 
 
 @pytest.mark.parametrize(
-    ("script", "fields"), [("kill $$", {}), ("has_succeeded = False", {"python": PYTHON})]
+    ("script", "fields"),
+    [
+        ("kill $$", {}),
+        ("has_succeeded = False", {"python": PYTHON}),
+        ("trap 'echo partial; exit 0' TERM; sleep 0.02; kill $$", {}),
+    ],
 )
 async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world, monkeypatch, script, fields):
     ends = []
@@ -111,12 +116,24 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
 
     monkeypatch.setattr(runner, "follow", note_end)
     monkeypatch.setattr(runner, "HOLD_SECONDS", 100)
+    monkeypatch.setattr(runner, "HOLD_SHARE", 10_000)
     first = await world.add_agent()
     run = world.start(script, **fields)
     await until(lambda: ends)
     await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))
     await first.stop()
     assert await returned(run) == (b"second", {})
+
+
+async def test_more_files_than_the_miner_keeps_fail_the_call_and_drop_no_agent(world, monkeypatch):
+    monkeypatch.setattr(world.machine, "_put_bytes_max", 4)
+    await world.add_agent()
+    run = world.start("printf 12345 > new")
+    await until(lambda: run.done() or world.cluster.fleet.snapshot().dropped)
+    assert not world.cluster.fleet.snapshot().dropped
+    with pytest.raises(MachineFailure, match="5 bytes, but this miner takes 4"):
+        await result_of(run)
+    assert await returned(world.start("printf 1234 > new")) == (b"", {"new": b"1234"})
 
 
 async def test_an_agent_that_omits_a_file_is_dropped_and_the_call_runs_again(world, tmp_path):

@@ -39,6 +39,7 @@ class Order(_Message, frozen=True):
     payload_bytes: Size
     folder: Annotated[bytes, Meta(min_length=32, max_length=32)] | None
     manifest_bytes: Size
+    put_bytes_max: Size
 
 
 class Outcome(_Message, frozen=True):

@@ -22,6 +22,8 @@ from noria.work.units.receipts import Status
 
 HOLD_SECONDS: Final = 2.0
 """How long a failure waits. A batch system signals the call as well as the agent, which then drops it."""
+HOLD_SHARE: Final = 0.01
+"""Other results wait for this share of their time. Some programs answer SIGTERM with an early success."""
 NOTE_SECONDS: Final = 0.5
 
 
@@ -64,6 +66,7 @@ class NativeRunner:
         try:
             report, has_file = await asyncio.to_thread(pack, await _held(run, task), spool)
             if has_file:
+                _check_size(spool.stat().st_size, order.put_bytes_max)
                 await task.put(spool)
             return report
         except ChunkUnavailable:
@@ -91,6 +94,15 @@ async def follow(run: Run, on_note: Callable[[str], None]) -> Ended:
     return ended.result()
 
 
+def _check_size(size: int, limit: int) -> None:
+    """Fail a call whose result is too large. The miner would drop an agent that sent it."""
+    if size > limit:
+        raise MachineFailure(
+            f"the call's new files and output have {size:,} bytes, but this miner takes {limit:,}:"
+            " write less, or its owner raises --native-storage"
+        )
+
+
 async def _held(run: Run, task: Task) -> Ended:
     try:
         ended = await follow(run, lambda note: setattr(task, "note", note))
@@ -99,4 +111,6 @@ async def _held(run: Run, task: Task) -> Ended:
         raise
     if ended.status is Status.FAILED or ended.has_raised:
         await asyncio.sleep(HOLD_SECONDS)
+    else:
+        await asyncio.sleep(min(HOLD_SECONDS, round(ended.milliseconds * HOLD_SHARE) / 1000))
     return ended

@@ -129,6 +129,7 @@ class CallWork:
             payload_bytes=len(self.payload),
             folder=None if self.folder is None else self.folder.folder.id,
             manifest_bytes=0 if self.folder is None else len(self.folder.folder.manifest),
+            put_bytes_max=self.put_bytes_max,
         )
         return msgspec.msgpack.encode(order)
 
