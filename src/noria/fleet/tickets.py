@@ -269,10 +269,10 @@ class Tickets:
         self._end(ticket_id, "suspended", one_line(reason))
 
     def remove(self, ticket_id: str) -> None:
-        """Forget a ticket that nobody needs any more. A suspended one stays, for the operator to see."""
+        """Forget a ticket that nobody needs any more. An ended one stays, so its results stay void."""
         with self._locked():
             grant = self.get(ticket_id)
-            if grant is not None and grant.ended != "suspended":
+            if grant is not None and not grant.ended:
                 (self._grants / ticket_id).unlink()
 
     def _end(self, ticket_id: str, ended: Literal["revoked", "suspended"], reason: str) -> Grant | None:

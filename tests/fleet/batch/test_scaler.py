@@ -11,6 +11,7 @@ from noria.fleet.batch.scaler import Scaler
 from noria.fleet.messages import Offer
 from noria.fleet.miner.snapshot import Waiting
 from noria.fleet.miner.work import Need
+from noria.fleet.origins import Origins
 from noria.fleet.tickets import Tickets, read_ticket
 from tests.fleet.batch.tables import GPUS, profile
 
@@ -51,11 +52,13 @@ class World:
             self.scaler.step()
         return "\n".join(self.scaler.status)
 
-    def join(self, job, units=1):
+    def join(self, job, units=1, seconds_left=None):
         self.queue[job] = "running"
         ticket = read_ticket(self.folders[job] / "ticket").id
         offer = Offer(name="node", cores=4, memory_bytes=8 << 30)
-        self.agents[job] = SimpleNamespace(ticket=ticket, units=units, busy=1, offer=offer)
+        self.agents[job] = SimpleNamespace(
+            ticket=ticket, units=units, busy=1, offer=offer, seconds_left=seconds_left
+        )
         self.run(1)
         return ticket
 
@@ -259,3 +262,46 @@ def test_work_that_real_agents_cannot_run_is_refused_and_brings_no_more_jobs(wor
     world.join("1")
     world.run(100)
     assert (len(world.submitted), world.refused) == (1, {GPU_CALL})
+
+
+def test_work_for_which_a_slow_setup_leaves_no_time_is_refused_and_brings_no_more_jobs(world):
+    need = Need(seconds=profile().work_seconds)
+    world.start(profile())
+    world.waiting = {need: 1}
+    world.run(20)
+    world.join("1", seconds_left=need.seconds - 200)
+    world.run(30)
+    assert (len(world.submitted), world.refused) == (1, {need})
+
+
+def test_work_that_only_an_aged_agent_cannot_finish_brings_a_job_also_after_a_restart(world):
+    need = Need(seconds=profile().work_seconds)
+    world.run(10)
+    world.join("1", seconds_left=need.seconds + 60)
+    world.now += 3600
+    world.agents["1"].seconds_left -= 3600
+    world.waiting = {need: 1}
+    world.start(profile())
+    world.run(20)
+    assert (len(world.submitted), world.refused) == (2, set())
+
+
+def test_a_job_past_its_time_keeps_no_work_waiting_while_polls_fail(world):
+    world.run(10)
+    world.join("1")
+    world.agents.clear()
+    world.failure = BatchFailure("controller is down")
+    world.now += profile().seconds
+    assert "1 of at most 1" in world.run(100)
+    world.now += 900
+    assert "0 of at most 1" in world.run(100)
+    assert world.refused == {UNIT}
+
+
+def test_a_revoked_ticket_stays_distrusted_after_its_job(world):
+    world.run(10)
+    ticket = world.join("1")
+    world.tickets.revoke(ticket)
+    world.cancel("slurm", ["1"])
+    assert "job 1:" not in world.run(100)
+    assert Origins(world.tickets).is_distrusted(ticket)

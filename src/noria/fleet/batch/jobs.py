@@ -241,10 +241,14 @@ class Jobs:
 
     def _poll(self, jobs: Sequence[Job]) -> None:
         self.problem = ""
-        known = {job.id: job for job in jobs if job.id is not None}
+        now = self._clock()
         for job in jobs:
-            if job.id is None and self._clock() - self._heard[job.ticket] > SILENCE_SECONDS:
+            is_lost = job.id is None and now - self._heard[job.ticket] > SILENCE_SECONDS
+            # Otherwise a status command that always fails would keep work waiting for ever.
+            is_overdue = job.joined is not None and now - job.joined > job.seconds + SILENCE_SECONDS
+            if is_lost or is_overdue:
                 self._end(job)
+        known = {job.id: job for job in jobs if job.id is not None and job.ended is None}
         if known:
             states = self._queue.states(self.profile.system, list(known))
             for job, state in zip(known.values(), states, strict=True):

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from dataclasses import dataclass
 from fractions import Fraction
 from pathlib import Path
 from typing import Final
@@ -33,6 +34,18 @@ RETRY_SECONDS: Final = 60.0
 _log = structlog.get_logger(__name__)
 
 
+@dataclass(frozen=True, slots=True)
+class _Seen:
+    """A job's agent: its offer, the time that it had when it joined, and when it was last connected."""
+
+    offer: Offer
+    seconds: float
+    at: float
+
+    def fits(self, need: Need) -> bool:
+        return need.fits(self.offer) and need.seconds <= self.seconds
+
+
 class _Supply:
     """One profile's jobs, and the demand for them."""
 
@@ -40,25 +53,24 @@ class _Supply:
         self.jobs = jobs
         self.profile = jobs.profile
         self.wanted = Fraction()
-        self._offers = dict[str, tuple[Offer, float]]()
+        self._seen = dict[str, _Seen]()
         self._last_wanted = now
         self._last_unwanted = now
 
     def update(self, snapshot: Snapshot, now: float) -> None:
         self.jobs.update(snapshot)
-        tickets = {job.ticket for job in self.jobs.live}
-        self._offers = {
-            ticket: seen for ticket, seen in self._offers.items() if now - seen[1] < PAUSE_SECONDS
-        }
-        self._offers |= {
-            agent.ticket: (agent.offer, now) for agent in snapshot.agents if agent.ticket in tickets
-        }
+        joined = {job.ticket: job.joined for job in self.jobs.live if job.joined is not None}
+        self._seen = {ticket: seen for ticket, seen in self._seen.items() if now - seen.at < PAUSE_SECONDS}
+        for agent in snapshot.agents:
+            if agent.ticket in joined:
+                left = math.inf if agent.seconds_left is None else agent.seconds_left
+                self._seen[agent.ticket] = _Seen(agent.offer, left + now - joined[agent.ticket], now)
 
     def fits(self, need: Need) -> bool:
         if need.kind != SANDBOX and not self.profile.native:
             return False
-        # Real agents may lack what the profile promises, such as a jail. More of them would not help.
-        if self._offers and not any(need.fits(offer) for offer, _ in self._offers.values()):
+        # Real agents may lack what the profile promises, such as a jail or the time. More would not help.
+        if self._seen and not any(seen.fits(need) for seen in self._seen.values()):
             return False
         memory_bytes = need.memory_bytes + need.model_bytes
         return self.profile.fits(need.cores, memory_bytes, need.seconds, need.gpus, need.gpu_memory_bytes)
