@@ -21,7 +21,8 @@ from tests.cli.command import assert_one_line_error, file_with, noria
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.fleet.batch.slurm import missing, private_slurm
-from tests.fleet.batch.tables import table
+from tests.fleet.batch.tables import GPUS, table
+from tests.native.gpus.conftest import Hardware
 from tests.node.networks import make_quick_network, started, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -76,18 +77,21 @@ def test_the_readme_runs_on_agents_that_come_are_preempted_and_go(slurm, tmp_pat
         return [agent["busyCores"] for agent in status(network)["agents"]] == [1, 1]
 
     code = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
-    # Each job needs a node of its own, and neither agent may finish the work before the other has begun.
-    meet = f"cd {tmp_path}; touch $SLURMD_NODENAME; until [ -e n1 -a -e n2 ]; do sleep 0.1; done"
-    with miners(tmp_path, 2, jobs_max=2, memory="16 GiB", setup=meet) as network:
+    gate = tmp_path / "gate"
+    held = [sys.executable, "-P", str(Path(__file__).with_name("held_noria.py")), str(gate)]
+    # With this memory, each job needs a node of its own.
+    with miners(tmp_path, 2, jobs_max=2, memory="16 GiB", command=held) as network:
         assert (status(network)["agents"], slurm.jobs()) == ([], [])
         command = [sys.executable, file_with(tmp_path / "fractal.py", code)]
         with subprocess.Popen(
             command, cwd=tmp_path, env=os.environ | User(network, tmp_path).environment
         ) as script:
             try:
-                wait_for("two busy agents", two_are_busy, SECONDS, pause=0.05)
+                wait_for("two busy agents", two_are_busy, SECONDS)
                 lost, _ = slurm.jobs()
                 slurm.preempt(lost)
+                slurm.wait(lambda: lost not in slurm.jobs())
+                gate.touch()
                 assert script.wait(SECONDS) == 0
             finally:
                 script.kill()
@@ -98,6 +102,7 @@ def test_the_readme_runs_on_agents_that_come_are_preempted_and_go(slurm, tmp_pat
         assert Tickets(fleet_folder(network.folder)).all() == []
         slurm.wait(lambda: not slurm.jobs())
 
+        (tmp_path / "batch.toml").write_text(table(**QUICK))
         tried = noria("miner", "test-batch", "--dir", network.folder)
         assert tried.stdout == "batch jobs work: slurm\n", tried
         assert "can read the miner's keys" in tried.stderr
@@ -158,3 +163,25 @@ def test_an_agent_leaves_before_its_time_limit_and_is_replaced(slurm, tmp_path, 
                 "0",
             ]
             assert executor.submit(abs, -2).result(SECONDS) == 2
+
+
+@pytest.mark.soak
+def test_an_agent_offers_only_the_gpu_that_slurm_has_granted(slurm, tmp_path):
+    hardware = Hardware(tmp_path / "root")
+    hardware.nvidia(0, mib=16_384)
+    hardware.nvidia(1, mib=8_192)
+    code = (
+        "import pathlib, noria.cli.main, noria.native.gpus.devices as devices;"
+        f"devices.ROOT = pathlib.Path('{hardware.root}'); noria.cli.main.main()"
+    )
+    changes = GPUS | {
+        "gpus": 1,
+        "setup": f"PATH={hardware.root}/bin:$PATH",
+        "command": [sys.executable, "-c", code],
+    }
+    done = trial(tmp_path, **changes)
+    assert done.returncode == 0, done
+    slurm.clear()
+    slurm.run("sbatch", "--gres=gpu:1", "--wrap=sleep 600")
+    slurm.wait(lambda: slurm.jobs("--states=running"))
+    assert_one_line_error(trial(tmp_path, **changes), 1, "'resources' failed", "only 8192 MiB")
