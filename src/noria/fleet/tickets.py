@@ -265,8 +265,22 @@ class Tickets:
         return grant
 
     def suspend(self, ticket_id: str, reason: str) -> None:
-        """End a ticket whose agent has failed a check."""
-        self._end(ticket_id, "suspended", one_line(reason))
+        """End a ticket whose agent has failed a check, even if its batch job has removed it meanwhile."""
+        if self._end(ticket_id, "suspended", one_line(reason)) is None and _ID.fullmatch(ticket_id):
+            grant = Grant(
+                id=ticket_id,
+                digest=b"",
+                note="removed before its check",
+                issued=self._clock(),
+                expires=self._clock(),
+                cores=0,
+                native=False,
+                single_use=True,
+                ended="suspended",
+                reason=one_line(reason),
+            )
+            with self._locked():
+                self._write(grant)
 
     def remove(self, ticket_id: str) -> None:
         """Forget a ticket that nobody needs any more. An ended one stays, so its results stay void."""

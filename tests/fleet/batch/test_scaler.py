@@ -305,3 +305,14 @@ def test_a_revoked_ticket_stays_distrusted_after_its_job(world):
     world.cancel("slurm", ["1"])
     assert "job 1:" not in world.run(100)
     assert Origins(world.tickets).is_distrusted(ticket)
+
+
+def test_a_wrong_result_that_is_found_after_its_job_s_end_still_voids_the_ticket(world):
+    world.run(10)
+    ticket = world.join("1")
+    world.cancel("slurm", ["1"])
+    assert "job 1:" not in world.run(100)
+    assert not Origins(world.tickets).is_distrusted(ticket)
+    world.tickets.suspend(ticket, "a wrong result")
+    assert Origins(world.tickets).is_distrusted(ticket)
+    assert [world.scaler.profile_of(each) for each in (ticket, "other")] == ["slurm", None]

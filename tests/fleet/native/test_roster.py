@@ -15,11 +15,12 @@ from tests.fleet.native.world import FEATURES, GIB, PYTHON, a_call
 
 WIDE = Profile(name="wide", system="slurm", cores=32, memory_bytes=GIB, seconds=3600, jobs_max=3, native=True)
 LONG = Profile(name="long", system="slurm", cores=2, memory_bytes=GIB, seconds=14400, jobs_max=1, native=True)
+JOBS = {"wide-n1": "wide"}
 
 
 def an_agent(name="desk", cores=4, seconds_left=None, kind=NATIVE, features=FEATURES):
     offer = Offer(name, cores, GIB, frozenset({kind}), features=features)
-    return SimpleNamespace(name=name, offer=offer, seconds_left=seconds_left)
+    return SimpleNamespace(name=name, ticket=name, offer=offer, seconds_left=seconds_left)
 
 
 def places(roster, *agents):
@@ -49,7 +50,7 @@ def test_without_agents_one_profile_must_fit_everything(tmp_path, fields, words)
 
 
 def test_totals_count_each_machine_once_but_no_call_spans_two(tmp_path):
-    roster = Roster(tmp_path / "roster", {WIDE: FEATURES})
+    roster = Roster(tmp_path / "roster", {WIDE: FEATURES}, profile_of=JOBS.get)
     found = places(roster, an_agent(), an_agent(), an_agent("wide-n1", 32, 100), an_agent(kind=SANDBOX))
     assert Totals.of(found).cores == 2 * 4 + 3 * 32
     assert [(shape.cores, shape.seconds) for shape in largest_shapes(found)] == [(32, 3420), (4, 0)]
@@ -71,11 +72,16 @@ def test_an_absent_agent_counts_for_a_day_also_after_a_restart(tmp_path):
 @pytest.mark.parametrize("real", [{"features": frozenset()}, {"kind": SANDBOX}])
 def test_a_batch_job_s_real_offer_replaces_the_guess_for_an_hour(tmp_path, real):
     clock = Clock()
-    roster = Roster(tmp_path / "roster", {WIDE: FEATURES}, clock)
+    roster = Roster(tmp_path / "roster", {WIDE: FEATURES}, clock, profile_of=JOBS.get)
     places(roster, an_agent("wide-n1", 32, 3500, **real))
     assert lack(places(roster), a_call())
     clock.advance(LEARNED_SECONDS)
     assert not lack(places(roster), a_call())
+
+
+def test_an_agent_that_is_only_named_like_a_batch_job_says_nothing_about_the_profile(tmp_path):
+    roster = Roster(tmp_path / "roster", {WIDE: FEATURES}, profile_of=JOBS.get)
+    assert not lack(places(roster, an_agent("wide-desk", seconds_left=3500, kind=SANDBOX)), a_call())
 
 
 def test_a_program_in_an_added_folder_needs_a_machine_with_that_folder():

@@ -140,6 +140,10 @@ class Jobs:
         """The jobs whose agents have yet to join."""
         return [job for job in self.live if job.joined is None]
 
+    def has(self, ticket: str) -> bool:
+        """Return whether a ticket is that of a recorded job. Any thread may ask."""
+        return any(job.ticket == ticket for job in tuple(self._jobs))
+
     def obstacle(self) -> str:
         """Return why no job may be submitted now, apart from ``jobs_max``, or nothing."""
         if (left := self._pause_end - self._clock()) > 0:

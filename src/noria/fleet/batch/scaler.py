@@ -159,6 +159,10 @@ class Scaler:
                     stop.wait(RETRY_SECONDS)
                 stop.wait(TICK_SECONDS)
 
+    def profile_of(self, ticket: str) -> str | None:
+        """Return the name of the profile whose job has a ticket. Any thread may ask."""
+        return next((supply.profile.name for supply in self._supplies if supply.jobs.has(ticket)), None)
+
     def end_removed_profiles(self) -> None:
         """End the jobs of profiles that no longer exist. A failure leaves them to the next start."""
         current = {supply.jobs.record for supply in self._supplies}

@@ -64,8 +64,7 @@ def commands(profile: Profile, folder: Path, keys: Sequence[Path]) -> str:
             f"eval {shlex.quote(profile.setup)}",
             "trap - EXIT",
         ]
-    # The miner takes the text before the last hyphen as the profile.
-    name = f'"{profile.name}-${{HOSTNAME//-/_}}"'
+    name = f'"{profile.name}-${{HOSTNAME}}"'
     lifetime = f"$(({profile.seconds - LEAVE_SECONDS} - SECONDS))s"
     lines.append(f": >{file(SET_UP)}")
     lines.append(f"exec {shlex.join(_agent(profile, folder, keys))} --name {name} --lifetime {lifetime}")

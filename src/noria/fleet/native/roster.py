@@ -53,6 +53,8 @@ class Roster:
         Keeps the agents across a restart, when detached calls are ordered again before any agent is back.
     profiles
         Each native profile, with a guess at its jobs' features for the time until one has joined.
+    profile_of
+        Returns the name of the profile whose job has a ticket.
     """
 
     def __init__(
@@ -60,10 +62,13 @@ class Roster:
         file: Path,
         profiles: Mapping[Profile, frozenset[str]],
         clock: Callable[[], float] = time.time,
+        *,
+        profile_of: Callable[[str], str | None] = lambda ticket: None,
     ) -> None:
         self._file = file
         self._profiles = profiles
         self._clock = clock
+        self._profile_name = profile_of
         self._seen: list[_Seen] = []
         with suppress(OSError, msgspec.MsgspecError, UnicodeDecodeError):
             self._seen = msgspec.msgpack.decode(file.read_bytes(), type=list[_Seen])
@@ -116,7 +121,7 @@ class Roster:
             write_atomically(self._file, msgspec.msgpack.encode(seen), sync="nothing", mode=PRIVATE)
 
     def _profile_of(self, agent: AgentState) -> str:
-        name = "" if agent.seconds_left is None else agent.name.rpartition("-")[0]
+        name = self._profile_name(agent.ticket or "")
         return next((_key(profile) for profile in self._profiles if profile.name == name), "")
 
 

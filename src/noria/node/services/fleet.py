@@ -101,6 +101,10 @@ class FleetService:
         self._tasks.spawn(self.check.run())
         self._tasks.spawn(self._keep_records())
 
+    def profile_of(self, ticket: str) -> str | None:
+        """Return the name of the batch profile whose job has a ticket."""
+        return None if self._scaler is None else self._scaler.profile_of(ticket)
+
     def status(self) -> dict[str, Any]:
         """Describe the fleet. It names machines, so it goes into a private file and not to RPC."""
         snapshot = self.fleet.snapshot()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from noria.fleet.batch.profiles import Profile, read_profiles
+from noria.fleet.batch.profiles import Profile
 from noria.fleet.native.machine import FleetMachine
 from noria.fleet.native.offers import features_of, with_native
 from noria.fleet.native.roster import Roster
@@ -53,9 +53,9 @@ async def start_cluster(
 
 
 def _roster(node: FullNode, settings: MachineSettings) -> Roster:
-    profiles = () if node.config.batch is None else read_profiles(node.config.batch)
-    guesses = {profile: _guess(profile, settings) for profile in profiles if profile.native}
-    return Roster(node.folder.fleet / "native-agents", guesses)
+    assert node.fleet is not None
+    guesses = {profile: _guess(profile, settings) for profile in node.fleet.profiles if profile.native}
+    return Roster(node.folder.fleet / "native-agents", guesses, profile_of=node.fleet.profile_of)
 
 
 def _guess(profile: Profile, settings: MachineSettings) -> frozenset[str]:
