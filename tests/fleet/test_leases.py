@@ -429,3 +429,24 @@ async def test_damaged_requests_get_an_answer_and_never_fail_a_unit_with_an_unna
         await agent.ask(Leave(agent.session))
         assert unit.cancel() or isinstance(unit.exception(), MachineFailure)
     assert kinds >= {Done, Gone, Refused}
+
+
+@pytest.mark.parametrize("has_batch", [False, True])
+async def test_a_model_that_fits_no_machine_for_ten_minutes_fails_unless_a_batch_system_decides(
+    miner, has_batch
+):
+    miner.attempts.has_batch = has_batch
+    small = await miner.join(memory=2 * GIB)
+    large = await miner.join()
+    model = Need(memory_bytes=GIB, model="m", model_bytes=8 * GIB)
+    units = [miner.run(name, model) for name in (b"a", b"b")]
+    await miner.wait(1, small, large)
+    await miner.wait(700, small, large)
+    await large.ask(Leave(large.session))
+    await miner.wait(1, small)
+    await miner.wait(599, small)
+    assert not any(unit.done() for unit in units)
+    await miner.wait(2, small)
+    for unit in units:
+        assert unit.done() != has_batch
+        assert has_batch or "no machine that fits" in str(unit.exception())

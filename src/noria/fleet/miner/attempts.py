@@ -10,12 +10,13 @@ from typing import Final, TypeVar
 import structlog
 
 from noria._core import MachineFailure
-from noria.fleet.messages import BODY_BYTES_MAX, CORES_MAX, LEASE_SECONDS, BadReport, Order
+from noria.fleet.messages import BODY_BYTES_MAX, CORES_MAX, LEASE_SECONDS, SANDBOX, BadReport, Order
 from noria.fleet.miner.placement import Placement
 from noria.fleet.miner.places import Clock, Lease, Place
 from noria.fleet.miner.snapshot import Dropped, Snapshot
 from noria.fleet.miner.spool import Spool
-from noria.fleet.miner.work import AttemptFailed, Work
+from noria.fleet.miner.work import AttemptFailed, Need, Work
+from noria.market.miner.scheduling.cluster import WAIT_SECONDS
 from noria.primitives.text import mask_unprintable
 
 ATTEMPTS_MAX: Final = 100
@@ -51,9 +52,14 @@ class Attempts:
     ----------
     refusals
         Why each of the latest faulty peers may not return.
+    has_batch
+        Whether a batch system decides how long units wait for a machine that fits.
     """
 
-    def __init__(self, spool: Spool, clock: Clock, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, spool: Spool, clock: Clock, on_change: Callable[[], None], *, has_batch: bool = False
+    ) -> None:
+        self.has_batch = has_batch
         self.spool = spool
         self.clock = clock
         self.placement = Placement(clock)
@@ -62,6 +68,7 @@ class Attempts:
         self._numbers = count()
         self._dropped: deque[Dropped] = deque(maxlen=DROPPED_KEPT)
         self._suspects: dict[bytes, float] = {}
+        self._unfit_since: dict[Need, float] = {}
 
     @property
     def agents(self) -> list[Place]:
@@ -215,4 +222,20 @@ class Attempts:
                     lease.end(AttemptFailed(f"an agent gave no result within {limit:g} seconds"))
         # An agent's remaining lifetime may have become too short for the work that waits for it.
         self.placement.refuse_unfit()
+        if not self.has_batch:
+            self._end_vain_waits(now)
         self.placement.fill_soon()
+
+    def _end_vain_waits(self, now: float) -> None:
+        """Fail the sandbox units that no machine has fitted for long. Their clients would wait for ever."""
+        places = self.placement.places.values()
+        needs = {each.need for each in self.placement.waiting(()) if each.need.kind == SANDBOX}
+        self._unfit_since = {
+            need: self._unfit_since.get(need, now)
+            for need in needs
+            if not any(place.could_fit(need) for place in places)
+        }
+        overdue = {need for need, since in self._unfit_since.items() if now - since >= WAIT_SECONDS}
+        self.placement.refuse_unfit(
+            f"this miner has had no machine that fits the unit for {WAIT_SECONDS / 60:g} minutes", overdue
+        )

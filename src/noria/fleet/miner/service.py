@@ -44,14 +44,22 @@ class Fleet:
         Its subfolder ``spool`` holds the outputs that are arriving.
     own
         What the miner's own machine lends, if anything.
+    has_batch
+        Whether a batch system may bring machines, so that units wait longer for one.
     """
 
     def __init__(
-        self, tickets: Tickets, folder: Path, own: Offer | None = None, *, clock: Clock = time.monotonic
+        self,
+        tickets: Tickets,
+        folder: Path,
+        own: Offer | None = None,
+        *,
+        has_batch: bool = False,
+        clock: Clock = time.monotonic,
     ) -> None:
         self.addresses: list[str] = []
         self._clock = clock
-        self._attempts = Attempts(Spool(folder / "spool"), clock, self._changed)
+        self._attempts = Attempts(Spool(folder / "spool"), clock, self._changed, has_batch=has_batch)
         self._placement = self._attempts.placement
         self._server = Server(self._attempts, tickets)
         self._watchers: list[tuple[asyncio.AbstractEventLoop, Callable[[], object]]] = []

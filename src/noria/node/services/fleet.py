@@ -73,7 +73,12 @@ class FleetService:
         self.tickets = Tickets(node.folder.fleet)
         share = node.config.share()
         own = Offer(name="this machine", cores=workers, memory_bytes=share.memory_bytes)
-        self.fleet = Fleet(self.tickets, node.folder.fleet, None if node.config.agents_only else own)
+        self.fleet = Fleet(
+            self.tickets,
+            node.folder.fleet,
+            None if node.config.agents_only else own,
+            has_batch=bool(self.profiles),
+        )
         self.pool = FleetPool(self.fleet, local, models)
         self._origins = Origins(self.tickets)
         # A check may take as long as any unit, so paid units must not wait behind it.
