@@ -12,6 +12,7 @@ from noria.fleet.agent.link import AgentRefused, MinerUnreachable
 from noria.fleet.messages import SANDBOX, File, Offer, ProgramRefused, UnitResult, encode, transport_config
 from noria.fleet.miner import service
 from noria.market.miner.model_offers import OfferedModel
+from noria.market.miner.streams import StreamContradicted
 from noria.network.transport import Transport
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable
@@ -192,7 +193,7 @@ async def test_a_retried_stream_repeats_nothing_and_never_splices(miner, tmp_pat
     if is_honest:
         assert ((await result_of(unit)).output, parts) == (b"ababab", true)
     else:
-        with pytest.raises(MachineFailure, match="different output"):
+        with pytest.raises(StreamContradicted, match="different output"):
             await result_of(unit)
         assert parts == [start]
 

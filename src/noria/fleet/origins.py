@@ -45,8 +45,7 @@ class Origins:
 
     def is_distrusted(self, ticket: str) -> bool:
         """Return whether a ticket is revoked or suspended. One that has only run out keeps its results."""
-        grant = self._tickets.get(ticket)
-        return grant is not None and bool(grant.ended)
+        return self._tickets.is_distrusted(ticket)
 
     async def suspend(self, ticket: str, reason: str) -> None:
         """End a ticket, and tell the operator why."""

@@ -250,6 +250,13 @@ class Tickets:
                 return msgspec.json.decode((self._grants / ticket_id).read_bytes(), type=Grant)
         return None
 
+    def is_distrusted(self, ticket_id: str) -> bool:
+        """Return whether a ticket is revoked or suspended, or its record is damaged."""
+        if (grant := self.get(ticket_id)) is not None:
+            return bool(grant.ended)
+        with self._disk():
+            return bool(_ID.fullmatch(ticket_id)) and (self._grants / ticket_id).exists()
+
     def all(self) -> list[Grant]:
         """Return all records, the oldest first."""
         with self._disk():
@@ -298,8 +305,8 @@ class Tickets:
             try:
                 self._write(grant)
             except OSError:
-                # A full disk must not keep the ticket valid.
-                (self._grants / ticket_id).unlink()
+                # A full disk must not keep the ticket valid. An empty record needs no room.
+                (self._grants / ticket_id).write_bytes(b"")
             return grant
 
     def _write(self, grant: Grant) -> None:

@@ -11,9 +11,13 @@ from noria.consensus.blocks import decode_block
 from noria.fleet import origins
 from noria.fleet.origins import Origins
 from noria.fleet.tickets import Tickets
+from noria.market.messages import Collect, Follow, Stream
 from noria.market.miner import self_check
 from noria.market.miner.agent_check import AgentCheck
+from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.pause import Pause
+from noria.market.miner.streams import StreamContradicted
+from noria.market.miner.unit_scheduler import UnitScheduler
 from noria.node.services.fleet import trace_refuted
 from noria.primitives.concurrency.background import stop_tasks
 from noria.work.workers import MachineFailure, UnitFuture
@@ -109,6 +113,60 @@ async def test_revoking_fails_the_unsigned_results_of_that_ticket_alone(lab, tic
     await lab.run(2, sealed=True)
     await lab.miner.wait_until(lambda: lab.check.checked == 2)
     tickets.revoke(revoked)
+    tickets.remove(lab.ticket)
+    lab.check.sweep()
+    await lab.requester.collect()
+    assert lab.requester.failures == {1: "machine"}
+
+
+@pytest.mark.parametrize("error", [StreamContradicted, MachineFailure, None])
+async def test_a_contradicted_or_distrusted_stream_gets_no_receipt(lab, echo, tickets, monkeypatch, error):
+    model = OfferedModel(lab.miner.uploads.program(echo), 1, 1)
+    monkeypatch.setattr(UnitScheduler, "model", lambda *_: model)
+    lab.miner.chain.open(99, program=echo, public=False)
+    requester = world.Requester(lab.miner, echo, 99)
+    await requester.hello()
+    ended = []
+    unit = requester.unit(1, b"text")
+    voucher = requester.voucher(world.FUEL * world.PRICE // 2)
+    follow = Follow(requester.job, requester.k, 5_000)
+    with monkeypatch.context() as patch:
+        patch.setattr(UnitFuture, "settle", lambda *arguments: ended.append(arguments))
+        order = Stream(requester.job, requester.k, [unit], voucher)
+        assert not (await lab.miner.ask(order, requester.peer)).refused
+        ((future, outcome),) = await lab.miner.wait_until(lambda: ended)
+    await asyncio.sleep(0)
+    assert (await lab.miner.ask(follow, requester.peer)).partials
+    if error is None:
+        # The voucher does not cover this lie, so it stays unsigned.
+        future.settle(replace(outcome, fuel=world.FUEL))
+        await lab.miner.wait_until(lambda: lab.check._unsigned)
+        tickets.revoke(lab.ticket)
+        lab.check.sweep()
+    else:
+        future.fail(error("no result"))
+    async with asyncio.timeout(10):
+        while True:
+            collected = await lab.miner.ask(Collect(requester.job, requester.k, 1_000), requester.peer)
+            if collected.results or collected.failures:
+                break
+    assert (len(collected.results), len(collected.failures)) == (
+        (1, 0) if error is MachineFailure else (0, 1)
+    )
+
+
+@pytest.mark.parametrize("mishap", ["full disk", "forgotten ticket"])
+async def test_a_suspension_voids_unsigned_results_even_without_a_record(lab, tickets, monkeypatch, mishap):
+    def full(*_, **__):
+        raise OSError("No space left on device")
+
+    await lab.run(1, sealed=True)
+    await lab.miner.wait_until(lambda: lab.check.checked)
+    if mishap == "full disk":
+        monkeypatch.setattr("noria.fleet.tickets.write_atomically", full)
+    else:
+        tickets.remove(lab.ticket)
+    await Origins(tickets).suspend(lab.ticket, "it lied")
     tickets.remove(lab.ticket)
     lab.check.sweep()
     await lab.requester.collect()

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from noria._core import MachineFailure
 from noria.fleet.messages import WRITES_MAX, BadReport
-from noria.market.miner.streams import STREAM_BYTES_MAX
+from noria.market.miner.streams import STREAM_BYTES_MAX, StreamContradicted
 from noria.work.pool.handle import OnOutput, Outcome
 from noria.work.units.receipts import Status
 
@@ -42,7 +41,7 @@ class CheckedStream:
     """Delivers each write once.
 
     An attempt that contradicts itself raises `BadReport`. One that contradicts the delivered output raises
-    `MachineFailure`, because either machine may be wrong, and that output cannot be taken back.
+    `StreamContradicted`, because either machine may be wrong, and that output cannot be taken back.
     """
 
     def __init__(self, deliver: OnOutput, fuel_limit: int) -> None:
@@ -79,5 +78,5 @@ class CheckedStream:
             raise _difference()
 
 
-def _difference() -> MachineFailure:
-    return MachineFailure("two machines of this miner gave different output: discard what was streamed")
+def _difference() -> StreamContradicted:
+    return StreamContradicted("two machines of this miner gave different output: discard what was streamed")

@@ -411,6 +411,8 @@ class AssignmentTable:
     def _discard(self, units: Sequence[OrderedUnit]) -> None:
         """Fail the units of a distrusted agent. No result is signed before all of them are gone."""
         for unit in units:
+            if unit.stream is not None:
+                unit.stream.is_void = True
             self.scheduler.cancel(unit.assignment, [unit.number], "machine", "the miner distrusts its agent")
         for assignment in {unit.assignment for unit in units}:
             self.release(assignment)

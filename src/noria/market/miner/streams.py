@@ -13,11 +13,16 @@ from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
 from noria.primitives.types import Hash32
 from noria.work.units.ids import ProgramId, blob_id, unit_id
 from noria.work.units.receipts import Status
+from noria.work.workers import MachineFailure
 
 STREAM_BYTES_MAX: Final = 8 << 20
 """Most streamed output of one unit. The rest arrives with its result."""
 ABSENT_SECONDS: Final = 10.0
 """A requester that has had no poll open for this long has left."""
+
+
+class StreamContradicted(MachineFailure):
+    """A retry on another machine did not repeat the output that was sent."""
 
 
 class OutputStream:
@@ -27,10 +32,13 @@ class OutputStream:
     ----------
     fuel
         The unit's fuel at the last write that was sent. The requester owes its price.
+    is_void
+        Whether the miner doubts the writes, and so signs no receipt for them.
     """
 
     def __init__(self) -> None:
         self.fuel = 0
+        self.is_void = False
         self.input = blob_id(b"")
         self.input_bytes = 0
         self._unsent: deque[tuple[bytes, int]] = deque()
@@ -133,9 +141,9 @@ class Streams:
         return None
 
     def shorten(self, unit: OrderedUnit) -> OrderedUnit | None:
-        """Replace a unit with one that ends at the last sent write; return None if nothing was sent."""
+        """Replace a unit with one that ends at the last sent write; return None if nothing is owed."""
         _, stream = self._units.pop(unit.number, (None, None))
-        if stream is None or not stream.fuel:
+        if stream is None or not stream.fuel or stream.is_void:
             return None
         limit = stream.fuel
         finished = FinishedUnit(

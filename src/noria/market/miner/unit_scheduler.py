@@ -31,6 +31,7 @@ from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, Cluster
 from noria.market.miner.scheduling.machine import MachineLoad, lacks_gpus
 from noria.market.miner.scheduling.turns import Turns
 from noria.market.miner.self_check import SelfCheck
+from noria.market.miner.streams import StreamContradicted
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
 from noria.market.protocol import LARGE_WINDOW, units_ahead
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -535,6 +536,8 @@ class UnitScheduler:
             assignment.fail(unit, "program", message)
         except Exception as error:
             _log.warning("unit_failed", job=assignment.record.job, number=unit.number, reason=str(error))
+            if unit.stream is not None and isinstance(error, StreamContradicted):
+                unit.stream.is_void = True
             assignment.fail(unit, "machine", str(error))
         else:
             self._short = assignment if finished.milliseconds <= SHORT_MILLISECONDS else None
