@@ -39,6 +39,15 @@ def test_the_voucher_grows_with_verified_work() -> None:
     assert wants[-1] == 14 * 1_500
 
 
+def test_a_large_miner_gets_no_larger_advance() -> None:
+    assignment = AssignmentBudget(price=1, cap=10**12)
+    for _ in range(500):
+        assignment.receive(1_000)
+        assignment.verify(1_000)
+    total = assignment.target_total(outstanding=2_048, window=2_048, fuel_limit=LIMIT, expected_fuel=1_000.0)
+    assert total - assignment.verified == 60 * 1_500
+
+
 def test_a_miner_s_demand_is_met_up_to_one_unit() -> None:
     assignment = AssignmentBudget(price=1, cap=10**12)
     assignment.verify(100)

@@ -15,6 +15,7 @@ from noria.primitives.types import Wei
 
 START_UNITS: Final = 4
 """Number of units that a voucher covers before the miner has a verified result."""
+ADVANCE_UNITS_MAX: Final = 60
 MARGIN_NUMERATOR: Final = 3
 MARGIN_DENOMINATOR: Final = 2
 """Vouchers cover 1.5 times the expected price, because units vary."""
@@ -145,7 +146,8 @@ class AssignmentBudget:
             # Only a voucher authorises money, so it also covers results that a miner released without one.
             return max(self.allowed, self.verified)
         most = fuel_limit * self.price
-        trusted = min(outstanding, window, max(START_UNITS, 2 * self.units))
+        # Any miner can claim to be large, so its size must not raise what it could take unearned.
+        trusted = min(outstanding, window, ADVANCE_UNITS_MAX, max(START_UNITS, 2 * self.units))
         if expected_fuel is None:
             # Start small: the miner will report the total that it needs.
             ahead = min(most, (self.cap - self.earlier) // UNKNOWN_SHARE)
