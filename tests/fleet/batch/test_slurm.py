@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 from contextlib import closing, contextmanager
@@ -129,6 +130,39 @@ def test_the_trial_cancels_a_job_that_does_not_start(slurm, tmp_path):
     done = trial(tmp_path, "--timeout", "1s", options=["--hold"])
     assert_one_line_error(done, 1, "'start' failed", "still waiting")
     assert slurm.jobs() == []
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.soak)])
+def test_a_signal_cancels_the_trials_job(slurm, tmp_path, number):
+    file = file_with(tmp_path / "batch.toml", table(options=["--hold"], **QUICK))
+    command = [sys.executable, "-m", "noria.cli.main", "miner", "test-batch", file, "--agents-host=127.0.0.1"]
+    variables = os.environ | dict.fromkeys(("XDG_DATA_HOME", "XDG_STATE_HOME"), str(tmp_path))
+    with subprocess.Popen(
+        command, env=variables, stderr=subprocess.PIPE, text=True, process_group=0
+    ) as tried:
+        try:
+            slurm.wait(slurm.jobs)
+            os.killpg(tried.pid, number)
+            assert f"error: {number.name} has stopped the test" in tried.communicate(timeout=SECONDS)[1]
+        finally:
+            tried.kill()
+    assert slurm.jobs() == []
+
+
+def test_network_up_applies_an_edited_file_unless_it_is_invalid(slurm, tmp_path):
+    def up(text):
+        file_with(tmp_path / "batch.toml", text)
+        home = dict.fromkeys(("XDG_DATA_HOME", "XDG_STATE_HOME"), str(tmp_path))
+        return noria("network", "up", "--dir", network.folder, "--until", "nothing", environment=home)
+
+    with miners(tmp_path, 1) as network:
+        pid_file = network.folder / "node-1.pid"
+        pid = pid_file.read_text()
+        assert "using the network" in up("# A comment\n" + table(**QUICK)).stderr
+        assert_one_line_error(up("rubbish"), 2, "not valid TOML")
+        assert pid_file.read_text() == pid
+        assert "new batch settings" in up(table(**QUICK, jobs_max=3)).stderr
+        wait_for("the new limit", lambda: status(network)["batch"] == ["slurm: 0 of at most 3 jobs"], 30)
 
 
 def test_a_job_that_slurm_has_forgotten_has_ended(slurm):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
@@ -40,6 +41,8 @@ class Site(msgspec.Struct, frozen=True):
         Its secret paths.
     native_options
         The options that give an agent's jail the same folders and Pythons as the miner's.
+    digest
+        The `digest_of` the profiles that the miner has read.
     """
 
     file: str
@@ -48,11 +51,17 @@ class Site(msgspec.Struct, frozen=True):
     port: int
     keys: tuple[str, ...]
     native_options: tuple[str, ...] = ()
+    digest: str = ""
 
     def complete(self, profile: Profile) -> Profile:
         """Add to a profile what it inherits from the miner."""
         options = (*(self.native_options if profile.native else ()), *profile.agent_options)
         return replace(profile, folder=profile.folder or Path(self.folder), agent_options=options)
+
+
+def digest_of(profiles: Sequence[Profile]) -> str:
+    """Return a hash of the profiles' settings. Comments and layout do not change it."""
+    return hashlib.sha256(ascii(tuple(profiles)).encode()).hexdigest()
 
 
 def read_site(fleet_folder: Path) -> Site | None:
@@ -93,7 +102,15 @@ def start_scaler(
         *(f"--native-path={path}" for path in config.native_paths),
         *(f"--native-python={path}" for path in config.native_pythons),
     )
-    site = Site(str(config.batch.absolute()), str(folder), host, int(port), tuple(map(str, keys)), options)
+    site = Site(
+        str(config.batch.absolute()),
+        str(folder),
+        host,
+        int(port),
+        tuple(map(str, keys)),
+        options,
+        digest_of(profiles),
+    )
     try:
         write_atomically(tickets.folder / SITE, msgspec.json.encode(site), sync="nothing", mode=PRIVATE)
         scaler = Scaler(list(map(site.complete, profiles)), fleet, tickets, folder, keys)

@@ -41,6 +41,24 @@ def is_listening(tickets: Tickets) -> bool:
     return NodeFolder(tickets.folder.parent).fleet_status.exists()
 
 
+def is_batch_edited(folder: Path, file: str | None) -> bool:
+    """Return whether the batch settings in `file` differ from those that the miner in `folder` has read.
+
+    Raises
+    ------
+    InvalidProfile
+        If the file is invalid, so that a restart would fail.
+    """
+    if file is None:
+        return False
+    from noria.fleet.batch.profiles import read_profiles
+    from noria.node.services.batch import digest_of, read_site
+
+    digest = digest_of(read_profiles(folder / Path(file).expanduser()))
+    sites = (read_site(node.fleet) for node in _nodes(folder))
+    return any(site.digest != digest for site in sites if site is not None)
+
+
 def miner_url(folder: Path) -> str:
     """Return the RPC URL of the miner in a folder that `fleet_folder` or `running_url` accepts."""
     for node in _nodes(folder):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shutil
+import signal
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -81,9 +82,37 @@ async def try_profiles(
         raise BadArgument(f"{site.file} has no table named {name!r:.40}: choose from {names}")
     warnings = {}
     for profile in chosen:
-        with tempfile.TemporaryDirectory(prefix="noria-") as scratch:
+        with _cancelling_on_signals(), tempfile.TemporaryDirectory(prefix="noria-") as scratch:
             warnings[profile.name] = await _Trial(site, profile, Path(scratch), limit_seconds, report).run()
     return warnings
+
+
+@contextmanager
+def _cancelling_on_signals() -> Iterator[None]:
+    """Let ``kill`` and a closed terminal cancel this task, so that it leaves no job in the queue."""
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
+    assert task is not None
+    received = list[str]()
+
+    def cancel(name: str) -> None:
+        if not received:
+            received.append(name)
+            task.cancel()
+
+    # ``nohup`` keeps its effect.
+    numbers = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) != signal.SIG_IGN]
+    for number in numbers:
+        loop.add_signal_handler(number, cancel, number.name)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if received:
+            raise OperationError(f"{received[0]} has stopped the test: run it again") from None
+        raise
+    finally:
+        for number in numbers:
+            loop.remove_signal_handler(number)
 
 
 class _Trial:
@@ -145,7 +174,7 @@ class _Trial:
             await self._wait(job, (job.folder / script.SET_UP).exists)
         if (job.folder / script.SEES_KEYS).exists():
             self._warn("batch jobs can read the miner's keys: move them to a disk that compute nodes lack")
-        with self._step("join", "check `command`, `host` and the firewall", job):
+        with self._step("join", "if the log names no cause, check `command`, `host` and the firewall", job):
             await self._wait(job, lambda: job.joined is not None)
         with self._step("resources", "check the table against the compute nodes", job):
             for agent in self._fleet.snapshot().agents:

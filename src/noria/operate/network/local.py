@@ -19,6 +19,7 @@ from noria.node.devnet.processes import NodeLauncher, partition, stop_nodes
 from noria.node.devnet.settings import change_settings
 from noria.node.programs.science import install_science
 from noria.node.storage.data_dir import save_spec
+from noria.operate.miner.agents import is_batch_edited
 from noria.operate.miner.settings import SIMULATED_NETWORK
 from noria.operate.network.founders import admit_wallet
 from noria.operate.network.local_nodes import Until, await_milestone
@@ -170,6 +171,9 @@ def _launch(folder: Path, options: LocalOptions, report: Report) -> Network:
         else:
             network = _create(folder, options, report)
             settings.setdefault("hosting", True)
+        if options.fleet and is_batch_edited(folder, options.fleet.get("batch")):
+            report("note", "applying the new batch settings")
+            stop_nodes(network, network.nodes[:1])
         if options.hosting is not None:
             settings["hosting"] = options.hosting
         if (changed := with_programs(network.spec, options.programs)) is not None:

@@ -18,6 +18,7 @@ from noria.client.providers.endpoint import Endpoint
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.operate.miner.agents import is_batch_edited
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.log import last_lines
 from noria.operate.network.group import service
@@ -139,7 +140,7 @@ def change_machines(
 ) -> Member:
     """Store a member's settings for agents and for sharing, and stop its node if they are new."""
     changed = replace(member, fleet=fleet, sharing=sharing)
-    if changed == member:
+    if not is_batch_edited(folder, fleet.get("batch")) and changed == member:
         return member
     check_sharing(changed)
     if fleet and not member.bond:
