@@ -144,7 +144,7 @@ class View:
         packages: Sequence[Path],
         cores: int,
         memory_bytes: int,
-        gpus: Sequence[Gpu],
+        gpus: Sequence[Gpu] = (),
     ) -> list[str]:
         """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on."""
         words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]

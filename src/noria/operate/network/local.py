@@ -113,7 +113,7 @@ def saved_fleet(folder: Path) -> dict[str, Any]:
     if has_network(folder):
         network = load_network(folder.absolute())
         # The node itself reports a damaged configuration when it starts.
-        with suppress(OSError, ValueError):
+        with suppress(OSError, ValueError, IndexError):
             saved = tomllib.loads(as_utf8(network.config(network.nodes[0]).read_bytes()).decode())
             return {name: saved[name] for name in FLEET_SETTINGS if name in saved}
     return {}
