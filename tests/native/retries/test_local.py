@@ -25,7 +25,7 @@ from noria.native.client.local import LocalJob
 from noria.native.client.retries.record import AttemptRecord
 from tests.native.jails import require_jail
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.* wrote its checkpoint")]
 
 COUNT = ["sh", "-c", "(cat state; printf x) > new; mv new state; grep xxx state"]
 """Succeeds at its third attempt."""
@@ -60,6 +60,15 @@ def test_each_call_of_a_map_continues_from_its_own_checkpoint():
     assert executor.stats().done == 3 + 2 + 2
 
 
+def test_only_a_checkpoint_that_is_written_in_place_brings_a_warning():
+    with pytest.warns(FileNotWritten) as caught, local(retries=2, checkpoint="state") as executor:
+        futures = executor.submit_command(COUNT), executor.submit(spell, "a")
+    assert [future.result() for future in futures] == [b"xxx\n", "a"]
+    assert [str(each.message).split(".")[0] for each in caught] == [
+        "spell wrote its checkpoint 'state' in place"
+    ]
+
+
 def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
     with local(retries=1, checkpoint=Path("state")) as executor:
         future = executor.submit(spell, "abc")
@@ -92,7 +101,8 @@ def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsy
     def start(variable, file):
         if not Path("state").exists():
             print("once")
-            Path("state").write_text(f"{os.environ.get(variable[::-1])} {Path(file[::-1]).exists()}")
+            Path("new").write_text(f"{os.environ.get(variable[::-1])} {Path(file[::-1]).exists()}")
+            Path("new").replace("state")
             os._exit(1)
         return Path("state").read_text()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Callable, Mapping
 from concurrent.futures import CancelledError
 from contextlib import suppress
@@ -192,6 +193,8 @@ class NativeFuture(NetworkFuture[T]):
             self.fail(error.with_traceback(None))
             return
         self._is_kept = False
+        if reports.is_written_in_place(result.log):
+            self._warn_of_checkpoint(series.call.checkpoint)
         with self._condition:
             self._is_between_attempts = is_due and self._may_retry
         if not self._is_between_attempts and not self._is_stopping:
@@ -203,6 +206,17 @@ class NativeFuture(NetworkFuture[T]):
             self.fail(CancelledError())
         else:
             self._retry(series)
+
+    def _warn_of_checkpoint(self, checkpoint: str) -> None:
+        message = (
+            f"{self._name} wrote its checkpoint {checkpoint!r} in place. If it does so in several steps, the "
+            "next attempt may get only some of them: save under another name, and then rename the file"
+        )
+        try:
+            warn_of_job(message, FileNotWritten)
+        except Warning as warning:
+            # As an error, it would end a paid call.
+            warnings.showwarning(warning, FileNotWritten, "<noria>", 1)
 
     def _retry(self, series: AttemptSeries) -> None:
         try:

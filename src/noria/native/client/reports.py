@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from noria.native.bootstrap.chunks import LAST
 from noria.native.bootstrap.lookups import PATTERNS_MAX, SOUGHT
 from noria.native.bootstrap.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
-from noria.native.jail.worker import LOST
+from noria.native.jail.worker import IN_PLACE, LOST
 from noria.work.results.decode import printable
 
 LOSSES_MAX: Final = 4
@@ -20,7 +20,7 @@ _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
 _MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
 _LAST: Final = re.compile(rf"\n{LAST}([0-9]{{1,9}}) ([0-9]{{1,9}})\n".encode())
-_REPORT: Final = re.compile(rf"(?:\A|\n)(?:{SOUGHT}|{MISSED}|{LAST}).*\n".encode())
+_REPORT: Final = re.compile(rf"(?:\A|\n)(?:{SOUGHT}|{MISSED}|{LAST}|{IN_PLACE}).*\n".encode())
 _SHELL_LOOKUP: Final = re.compile(
     r"""(?:>>\s*|(?:test|\[)\s+(?:!\s+)?-[defrs]\s+)["']?([\w./-]+)(?![\w./$-])"""
 )
@@ -59,6 +59,11 @@ def only_reports(log: bytes) -> bytes:
 def without_reports(log: bytes) -> bytes:
     """Return a log, or a part from the start of a line, without the lines that only the client reads."""
     return _REPORT.sub(b"", log) if b"noria: " in log else log
+
+
+def is_written_in_place(log: bytes) -> bool:
+    """Return whether a failed call's checkpoint was not renamed, so that nothing proves it complete."""
+    return f"\n{IN_PLACE}\n".encode() in log
 
 
 def losses(log: bytes) -> list[str]:

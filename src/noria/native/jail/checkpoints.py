@@ -21,6 +21,7 @@ from noria._core import MachineFailure
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.jail.process import Jail, remove_folder
 from noria.native.jail.versions import Version, Versions
+from noria.native.jail.worker import IN_PLACE
 from noria.primitives.errors import Error
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.units.ids import BlobId, blob_id
@@ -81,10 +82,13 @@ class CheckpointKeeper:
 
     @property
     def notice(self) -> bytes:
-        """After `salvage`: a line for the log if the call's last write does not count."""
-        if self._versions.latest is self._in_complete:
-            return b""
-        return f"\nnoria: the last {self._path.name!r} is dropped, because {self._problem}\n".encode()
+        """After `salvage`: lines for the log if the last write does not count, or the copy may be partial."""
+        lines = ""
+        if self._versions.latest is not self._in_complete:
+            lines += f"\nnoria: the last {self._path.name!r} is dropped, because {self._problem}\n"
+        if self._in_complete is not None and not self._in_complete.is_renamed:
+            lines += f"\n{IN_PLACE}\n"
+        return lines.encode()
 
     def salvage(self, spool: Path, *, is_out_of_time: bool) -> Folder | None:
         """Kill the jail of a failed call. Put its last complete checkpoint, if that is new, in `spool`."""

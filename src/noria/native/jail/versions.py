@@ -38,6 +38,7 @@ class Version:
     closed_at: float = math.inf
     is_confirmed: bool = False
     is_torn: bool = False
+    is_renamed: bool = False
 
     @property
     def is_complete(self) -> bool:
@@ -113,6 +114,7 @@ class Versions:
             version.is_closed = True
             version.closed_at = time.monotonic()
         if event & _MOVED_TO:
+            version.is_renamed = True
             version.confirm()
         self.latest = version
 
