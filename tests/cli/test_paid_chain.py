@@ -75,7 +75,7 @@ PAYING = {
     "app top-up": f"notes 1NOR {SIGNED}",
     "app close": f"notes {SIGNED}",
 }
-PAYING_FOR_A_STORED_JOB = {"job cancel", "job dispute"}
+PAYING_FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 READING = {
     *("job disputes", "job list", "job show", "job explain", "price", "web", "court show", "program list"),
     *("model import", "model install", "model list", "wallet balance", "enclave list", "doctor"),
@@ -155,7 +155,7 @@ def test_the_chain_is_named_before_any_payment(
 def test_closing_and_disputing_a_stored_job_name_the_chain(
     dev: DevProcess, verb: str, tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stored = SimpleNamespace(state="running", is_alive=False)
+    stored = SimpleNamespace(state="running", is_alive=False, is_lingering=False)
     monkeypatch.setenv("NORIA_JOBS", str(tmp_path / "jobs.sqlite"))
     monkeypatch.setattr("noria.client.stored_jobs.closing.wallet_of", lambda job: None)
     monkeypatch.setattr("noria.cli.job.commands.locate", AsyncMock(return_value=stored))

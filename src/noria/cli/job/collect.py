@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -15,6 +16,7 @@ from noria.cli.shared.output import Output
 from noria.primitives.errors import OperationError
 
 if TYPE_CHECKING:
+    from noria.client.providers.rpc_access import ChainFacts
     from noria.native.client.detached.collecting import Collection
 
 app = typer.Typer()
@@ -40,11 +42,15 @@ def collect(
     Calls that a miner has lost are ordered again, and the job closes once all results are here. Run the
     script again to read them.
     """
+    from noria.cli.shared.paid_chain import name_chain
     from noria.native.client.detached import collecting
+
+    def announce(url: str, facts: ChainFacts) -> None:
+        asyncio.run(name_chain(node, url, facts))
 
     warnings.showwarning = show_warning
     forgotten = [address_option(each, "--forget") for each in forget or ()]
-    return _report(collecting.collect(folder, node, waits=wait, forgotten=forgotten))
+    return _report(collecting.collect(folder, node, waits=wait, forgotten=forgotten, on_connected=announce))
 
 
 def _report(found: Collection) -> Output:

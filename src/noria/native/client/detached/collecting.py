@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 from noria.client.job.settings import JobOptions, settings_of
+from noria.client.providers.rpc_access import ChainFacts
 from noria.client.providers.saved_network import node_for
 from noria.client.resume.folder import ResumeFolder, open_folder
 from noria.client.wallet import open_wallet
@@ -41,8 +42,17 @@ class Collection:
     absences: list[str]
 
 
-def collect(path: Path, node: str | None, *, waits: bool, forgotten: Sequence[Address]) -> Collection:
+def collect(
+    path: Path,
+    node: str | None,
+    *,
+    waits: bool,
+    forgotten: Sequence[Address],
+    on_connected: Callable[[str, ChainFacts], None] = lambda *_: None,
+) -> Collection:
     """Save the finished results, order the lost calls again, and close the job if nothing is left.
+
+    `on_connected` gets the node and its chain before anything is paid.
 
     Raises
     ------
@@ -65,6 +75,7 @@ def collect(path: Path, node: str | None, *, waits: bool, forgotten: Sequence[Ad
         settings = settings_of(plan.budget, options, warns_of_waits=True)
         thread = DetachedThread(settings, path, record.seconds, collects=True)
         try:
+            on_connected(thread.url, thread.facts)
             absences = thread.collect(waits=waits)
         finally:
             thread.close(wait=True, cancel_queued=False, stop_running=False)
