@@ -1,6 +1,7 @@
 """A stand-in GPU on a real node: from the owner's consent to the requester's bill."""
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -9,10 +10,17 @@ from noria import NativeExecutor, NoMachine, OutOfFuel
 from noria.cli.mining.native import NativeOptions
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.primitives.errors import BadArgument
-from tests.cli.command import noria
+from tests.cli.command import LIMIT_SECONDS, NORIA
 from tests.native.jails import require_jail
 
 LIMITS = {"memory": "256 MiB", "time_limit": 30}
+
+
+def noria(*words):
+    """Start a new interpreter, because the shared fork server would miss the stand-ins or keep them."""
+    return subprocess.run(
+        [*NORIA, *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT_SECONDS
+    )
 
 
 def test_gpus_need_their_own_consent(hardware, tmp_path):
