@@ -195,7 +195,12 @@ def unfinished_work(earlier: Collection[threading.Thread]) -> str:
     libraries = ("<frozen", "/packages/", f"{sys.base_prefix}/lib")
     for thread in threading.enumerate()[1:]:
         stack = {}
+        # Python 3.11 deadlocks if a collection frees a `threading.local` during this look-up.
+        is_collecting = gc.isenabled()
+        gc.disable()
         frame = sys._current_frames().get(thread.ident or 0)
+        if is_collecting:
+            gc.enable()
         while frame is not None:
             stack[frame.f_code.co_qualname] = frame
             frame = frame.f_back

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
-    """Use this around large imports, whose objects the collector would search again and again in vain."""
+    """Start no collection in the block, such as during large imports, whose objects all stay alive."""
     if not gc.isenabled():
         yield
         return

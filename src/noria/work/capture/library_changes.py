@@ -20,6 +20,7 @@ from pathlib import Path
 from types import FrameType, ModuleType
 from typing import Any, Final
 
+from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.syntax import parse_quietly
 from noria.work.capture.origins import GuestModules, Origin, origin_of
 from noria.work.results.notices import SandboxWarning
@@ -150,7 +151,9 @@ def _is_current(change: Change) -> bool:
 
 def _frames() -> Iterator[FrameType]:
     """Yield the frames of this thread and of the main one, for which Dask and joblib submit in threads."""
-    main = sys._current_frames().get(threading.main_thread().ident or 0)
+    # Python 3.11 deadlocks if a collection frees a `threading.local` during this call.
+    with collector_paused():
+        main = sys._current_frames().get(threading.main_thread().ident or 0)
     for frame in (sys._getframe(), main):
         while frame is not None:
             yield frame
