@@ -35,7 +35,7 @@ class LocalParent:
     def __init__(self, chain: DevChain) -> None:
         self.chain, self.spec, self.keys = chain, chain.spec, KEYS
         self.finality_lag = 0
-        rules = SimpleNamespace(genesis_root=self._header(0).hash)
+        rules = SimpleNamespace(genesis_root=self._header(0).hash, parameters=chain.spec.parameters)
         self.access = NodeAccess(SimpleNamespace(execution=chain, rules=rules, payload_at=self._final), None)
         self._senders: dict[bytes, TransactionSender] = {}
 

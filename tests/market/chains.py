@@ -288,6 +288,9 @@ class EngineAccess:
         engine = self.market.network.engine
         return engine.account(engine.head.hash, account).nonce
 
+    async def mined_nonce(self, account: Address) -> int:
+        return await EngineAccess.nonce(self, account)
+
     async def balance(self, account: Address) -> Wei:
         return Wei(self.market.network.balance(account))
 

@@ -59,7 +59,7 @@ class OracleChain(LocalParent):
         super().__init__(chain)
         # Like a full node, report the root that the contracts know.
         self.genesis_root = blake3(chain.engine.genesis_hash)
-        rules = SimpleNamespace(genesis_root=self.genesis_root)
+        rules = SimpleNamespace(genesis_root=self.genesis_root, parameters=chain.spec.parameters)
         self.access = NodeAccess(SimpleNamespace(execution=chain, rules=rules, payload_at=self._final), None)
         self.miners, self.signers = MINERS[:reporters], SIGNERS[:reporters]
         self.panel: Panel | None = None

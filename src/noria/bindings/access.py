@@ -8,6 +8,7 @@ Both sides of the market access the chain only through it. A miner reads its nod
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
@@ -228,10 +229,13 @@ class TrailingAccess(Protocol):
 
 @runtime_checkable
 class UnlockingAccess(Protocol):
-    """A user's view, which knows the lingering jobs that lock an account's money."""
+    """A view that knows the lingering jobs of this machine, which lock an account's money."""
 
-    async def free_locked(self, key: PrivateKey, needed: int) -> None:
-        """Close these jobs and wait for their refunds, if the account has less than `needed` wei."""
+    def unlocking(self, key: PrivateKey, needed: int) -> AbstractAsyncContextManager[None]:
+        """Close these jobs and wait for their refunds, if the account would have less than `needed` wei.
+
+        The account's other payments on this machine wait until the context ends.
+        """
         ...
 
 
@@ -241,6 +245,18 @@ class WitnessAccess(Protocol):
 
     async def witness_bytes(self, to: Address, data: bytes, limit: int) -> int:
         """Estimate the trie nodes and the code that a call reads on the head state, up to `limit` bytes."""
+        ...
+
+
+class AccountAccess(ChainAccess, Protocol):
+    """A view that tells how far an account's transactions have come."""
+
+    async def mined_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in blocks up to the head."""
+        ...
+
+    async def final_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in final blocks."""
         ...
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -62,16 +62,17 @@ def confirmation_wait_seconds(access: ChainAccess) -> int:
     return CONFIRMATION_FACTOR * access.confirmation_seconds if isinstance(access, TrailingAccess) else 0
 
 
-async def unlock(access: object, key: PrivateKey, value: int) -> None:
-    """Close the account's lingering jobs if a payment of `value` wei needs their money."""
-    if isinstance(access, UnlockingAccess):
-        await access.free_locked(key, value + CLOSING_GAS_WEI)
+def _unlocking(access: object, key: PrivateKey, value: int) -> AbstractAsyncContextManager[None]:
+    """Return the context in which to pay `value` wei. Gas alone comes from `CLOSING_GAS_WEI`."""
+    if value and isinstance(access, UnlockingAccess):
+        return access.unlocking(key, value + CLOSING_GAS_WEI)
+    return nullcontext()
 
 
 async def balance_for(access: ChainAccess, key: PrivateKey, value: int) -> Wei:
-    """Return the account's balance after `unlock`."""
-    await unlock(access, key, value)
-    return await access.balance(key.address)
+    """Return the account's balance, after closing its lingering jobs if `value` wei need their money."""
+    async with _unlocking(access, key, value):
+        return await access.balance(key.address)
 
 
 class TransactionReverted(ChainAccessError):
@@ -168,6 +169,10 @@ class TransactionSender:
         """The account that sends the transactions and pays for them."""
         return self._key.address
 
+    async def balance_for(self, value: int) -> Wei:
+        """Return the account's balance, as the function `balance_for` does."""
+        return await balance_for(self._access, self._key, value)
+
     async def send_call(
         self,
         to: Address,
@@ -202,11 +207,10 @@ class TransactionSender:
         TransactionOverdue
             If the time limit expires.
         """
-        if value:
-            await unlock(self._access, self._key, value)
         timeout_seconds = max(timeout_seconds, confirmation_wait_seconds(self._access))
-        deadline = asyncio.get_running_loop().time() + timeout_seconds
-        pending = await self._start(to, data, value, gas, deadline)
+        async with _unlocking(self._access, self._key, value):
+            deadline = asyncio.get_running_loop().time() + timeout_seconds
+            pending = await self._start(to, data, value, gas, deadline)
         try:
             result = await self._watch(pending, deadline)
         finally:

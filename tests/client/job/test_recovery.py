@@ -11,10 +11,11 @@ from noria.bindings.access import CallReverted, ChainAccessError, Head
 from noria.bindings.market.events import Opened
 from noria.bindings.market.values import Job, JobState, MarketRules
 from noria.client.job import recovery
-from noria.client.job.recovery import ATTEMPTS, JOBS_MAX, close_orphaned_jobs
+from noria.client.job.recovery import JOBS_MAX, close_orphaned_jobs
 from noria.client.wallet import Wallet
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle import owner
+from noria.market.requester.lifecycle import ending, owner
+from noria.market.requester.lifecycle.ending import ATTEMPTS
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Wei
 from tests.market.requester.fakes import ROOT, key_of
 from tests.market.requester.jobs import adopt
@@ -118,8 +119,8 @@ async def tidy(
     async def read_rules(access: Any) -> MarketRules:
         return MarketRules(challenge_blocks=4, close_blocks=4, fee_basis_points=500)
 
-    monkeypatch.setattr(recovery, "read_job", read_job)
-    monkeypatch.setattr(recovery, "read_rules", read_rules)
+    monkeypatch.setattr(ending, "read_job", read_job)
+    monkeypatch.setattr(ending, "read_rules", read_rules)
     monkeypatch.setattr(recovery, "JobContract", lambda access, sender: chain)
     access: Any = chain
     [done] = await close_orphaned_jobs(access, WALLET, journal)
@@ -232,7 +233,7 @@ def many(monkeypatch: pytest.MonkeyPatch, journal: JobJournal) -> list[int]:
     async def read_job(access: Any, asked: int) -> Job | None:
         return replace(chain.job, number=asked) if chain.job is not None else None
 
-    monkeypatch.setattr(recovery, "read_job", read_job)
+    monkeypatch.setattr(ending, "read_job", read_job)
     monkeypatch.setattr(recovery, "JobContract", lambda access, sender: chain)
     rows = []
     for number in range(JOBS_MAX + 4):
@@ -307,10 +308,10 @@ def left_while_opening(monkeypatch: pytest.MonkeyPatch, journal: JobJournal, cha
     async def read_job(access: Any, asked: int) -> Job | None:
         return chain.job if chain.job is not None and chain.job.number == asked else None
 
-    monkeypatch.setattr(recovery, "read_job", read_job)
+    monkeypatch.setattr(ending, "read_job", read_job)
     monkeypatch.setattr(recovery, "JobContract", lambda access, sender: chain)
     monkeypatch.setattr(
-        recovery, "decode_event", lambda _: Opened(7, WALLET.address, ZERO_HASH, ZERO_HASH, Wei(1))
+        ending, "decode_event", lambda _: Opened(7, WALLET.address, ZERO_HASH, ZERO_HASH, Wei(1))
     )
     return row
 

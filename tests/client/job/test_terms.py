@@ -9,7 +9,6 @@ from noria.bindings.market.calls import publish_call
 from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.sending import TransactionSender
-from noria.client.job.recovery import end_job
 from noria.client.job.settings import JobOptions, settings_of
 from noria.client.job.setup import Connected, WrongDeveloper
 from noria.execution.mempool.rules import insufficient_funds
@@ -18,6 +17,7 @@ from noria.inference.gateway.hiring import open_model_job
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NotFunded
 from noria.market.requester.job_contract import JobContract, JobPlan
+from noria.market.requester.lifecycle.ending import end_job
 from noria.primitives.addresses import checksum_address
 from tests.contracts.market import DEVELOPER, PINNED, PROGRAM, REQUESTER, SESSION, Market, key_of, market_spec
 from tests.contracts.network import address, with_wages, without_wages

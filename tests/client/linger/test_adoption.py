@@ -5,6 +5,7 @@ import os
 import time
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -17,7 +18,7 @@ from noria.cli.job import logs
 from noria.client.job import guard
 from noria.client.job.guard import Guard
 from noria.client.job.recovery import close_orphaned_jobs
-from noria.client.linger import closing, snapshot
+from noria.client.linger import snapshot
 from noria.client.linger.lingering import Lingering
 from noria.client.linger.waiting import wait_while_lingering
 from noria.client.stored_jobs.chain import with_chain
@@ -30,6 +31,7 @@ from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JournalError
 from noria.market.requester.lifecycle.tracker import MISSING_BLOCKS
+from noria.market.requester.lifecycle.unlocking import unlocking
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
 from noria.primitives.keys import PrivateKey
@@ -357,9 +359,7 @@ async def test_a_job_that_cannot_be_handed_over_closes(running, monkeypatch, obs
 
 async def test_a_payment_closes_the_job_only_if_it_must_and_reports_a_slow_refund(world, monkeypatch, caplog):
     monkeypatch.setenv("NORIA_JOBS", str(world.journal.path))
-    parameters = {"close_blocks": 1200}
-    world.chain.facts = SimpleNamespace(parameters=parameters, number=parameters.get)
-    world.chain.free_locked = lambda key, needed: closing.free_locked(world.chain, key, needed)
+    world.chain.unlocking = partial(unlocking, world.chain, {"close_blocks": 1200})
     await world.spend(NOR)
     assert latest(world).is_lingering
     await world.spend(await world.contract.balance() - NOR // 20)
@@ -388,14 +388,6 @@ async def test_a_guard_that_wakes_during_a_claim_leaves_the_job_alone(world, mon
         ("running", True),
         ("closed", False),
     ]
-
-
-async def test_a_guard_lets_a_pending_payment_go_first():
-    access = AsyncMock()
-    access.nonce.return_value = 5
-    access.final_nonce.side_effect = [4, 4, 5]
-    await guard._let_payments_pass(access, SimpleNamespace(requester=ACCOUNT))
-    assert access.wait_head.await_count == 2
 
 
 async def test_a_waiting_guard_keeps_its_row_fresh_and_obeys_an_older_releases_cancel(world):

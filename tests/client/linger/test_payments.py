@@ -4,18 +4,18 @@
 import asyncio
 from dataclasses import replace
 from functools import partial
-from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_rules
-from noria.bindings.sending import send_transaction
+from noria.bindings.sending import TransactionSender, send_transaction
 from noria.client.job import setup
-from noria.client.linger.closing import free_locked
 from noria.client.wallet import Wallet, WalletError
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import NotFunded
+from noria.market.requester.lifecycle import unlocking
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.client.linger.test_adoption import latest, modules, patience, pool, running, world
@@ -29,8 +29,7 @@ pytestmark = pytest.mark.slow
 async def poor(world, monkeypatch):
     """All but 2 NOR of the wallet is in its lingering job."""
     monkeypatch.setenv("NORIA_JOBS", str(world.journal.path))
-    world.chain.facts = SimpleNamespace(number=lambda _: 4)
-    world.chain.free_locked = partial(free_locked, world.chain)
+    world.chain.unlocking = partial(unlocking.unlocking, world.chain, {"close_blocks": 4})
     await world.spend(await world.contract.balance() - 2 * NOR)
     assert latest(world).is_lingering
     return world
@@ -50,6 +49,41 @@ async def test_a_transfer_waits_for_the_refund_and_pays_once(poor):
     assert await poor.chain.balance(receiver) == BUDGET // 4
     assert (await poor.contract.job(1)).state is JobState.ENDED
     assert latest(poor).state == "closed"
+
+
+async def test_a_look_at_the_balance_before_a_payment_unlocks_only_what_the_payment_needs(poor):
+    sender = TransactionSender(poor.chain, key_of(REQUESTER))
+    assert await sender.balance_for(NOR) < 2 * NOR
+    assert latest(poor).is_lingering
+    assert await with_refund(poor, sender.balance_for(BUDGET // 4)) > BUDGET // 4
+
+
+async def test_a_payment_waits_for_its_turn_but_not_for_ever(poor, monkeypatch):
+    async with poor.chain.unlocking(key_of(REQUESTER), 1):
+        second = asyncio.create_task(poor.spend(1))
+        await asyncio.wait([second], timeout=4 * unlocking.TURN_POLL_SECONDS)
+        assert not second.done()
+        monkeypatch.setattr(unlocking, "PENDING_SECONDS", 0.05)
+        monkeypatch.setattr(unlocking, "REFUND_SECONDS", 0.05)
+        await poor.spend(1)
+    await second
+    assert latest(poor).is_lingering
+
+
+async def test_pending_transactions_go_first_for_a_limited_time(monkeypatch):
+    access = AsyncMock(spec=["head", "nonce", "mined_nonce", "wait_head"])
+    access.head = AsyncMock()
+    access.wait_head = AsyncMock()
+    access.nonce = AsyncMock(return_value=5)
+    access.mined_nonce = AsyncMock(side_effect=[4, 4, 5])
+    await unlocking.let_payments_pass(access, ACCOUNT)
+    assert access.wait_head.await_count == 2
+
+    monkeypatch.setattr(unlocking, "PENDING_SECONDS", 0.01)
+    access.mined_nonce = AsyncMock(return_value=4)
+    access.wait_head = lambda *_: asyncio.Event().wait()
+    await unlocking.let_payments_pass(access, ACCOUNT)
+    assert access.mined_nonce.await_count == 1
 
 
 async def test_an_opening_unlocks_money_if_another_script_has_emptied_the_wallet_meanwhile(poor):

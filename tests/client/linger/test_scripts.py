@@ -1,5 +1,6 @@
 """Real scripts, guards and commands on a local network."""
 
+import asyncio
 import itertools
 import json
 import os
@@ -12,6 +13,12 @@ from contextlib import closing, contextmanager
 import pytest
 
 from noria.bindings.market.values import JobState
+from noria.bindings.sending import send_transaction
+from noria.client.providers.rpc_access import RpcAccess
+from noria.node.config import NodeConfig
+from noria.node.config_sources import load_config
+from noria.node.full import FullNode
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.cli.command import noria
 from tests.client.job.test_guard import command_of
@@ -100,6 +107,53 @@ def test_scripts_share_a_job_until_a_payment_its_guard_or_the_networks_end_close
     desk.run()
     desk.noria("network", "down", "--dir", str(desk.market.network.folder))
     assert desk.rows()[0].state == "closed"
+    desk.wait_for_guards()
+
+
+def test_simultaneous_payments_and_a_nodes_own_unlock_the_money_and_pay_once(desk, tmp_path, monkeypatch):
+    network = desk.market.network
+    receiver = PrivateKey.generate().address
+    monkeypatch.setenv("NORIA_JOBS", desk.environment["NORIA_JOBS"])
+
+    def free():
+        return int(json.loads(desk.noria("wallet", "balance", "--json"))["wei"])
+
+    async def from_commands(amount):
+        words = ("send", "--to", "0x" + receiver.hex(), "--value", f"{amount} wei")
+        await asyncio.gather(*(asyncio.to_thread(desk.noria, *words) for _ in range(2)))
+
+    async def from_a_node(amount):
+        miner, _ = load_config(network.config(network.nodes[0]), {}, {})
+        config = NodeConfig(
+            spec=network.spec,
+            data_dir=tmp_path / "follower",
+            listen=("/ip4/127.0.0.1/tcp/0",),
+            bootstrap=(f"{miner.listen[0]}/p2p/{network.nodes[0].peer_id}",),
+        )
+        async with RpcAccess(network.nodes[0].rpc_url) as rpc, FullNode(config, "test") as node:
+            await node.access.wait_head((await rpc.head()).number, SECONDS)
+            key = desk.user.wallet.key
+            await asyncio.gather(
+                *(send_transaction(node.access, key, receiver, b"", value=amount) for _ in range(2))
+            )
+            assert await node.access.final_nonce(key.address) <= await node.access.mined_nonce(key.address)
+
+    async def received(total):
+        async with RpcAccess(network.nodes[0].rpc_url) as rpc, asyncio.timeout(SECONDS):
+            while (balance := await rpc.balance(receiver)) < total:
+                await rpc.wait_head((await rpc.head()).number, 1)
+            return balance
+
+    total = 0
+    for pay_twice in (from_commands, from_a_node):
+        desk.run(budget="20 NOR")
+        assert desk.rows()[0].is_lingering
+        # Each payment alone needs no locked money.
+        amount = free() // 2 + NOR
+        asyncio.run(pay_twice(amount))
+        total += 2 * amount
+        assert asyncio.run(received(total)) == total
+        assert desk.rows()[0].state == "closed"
     desk.wait_for_guards()
 
 

@@ -54,7 +54,8 @@ class HubCaller:
                     await self._check_reserve(CALL_GAS, deposit)
                 else:
                     # The margin must not prevent the challenge of a false block.
-                    spare = await replica.access.balance(self.account) - CALL_GAS * await self._price()
+                    gas_wei = CALL_GAS * await self._price()
+                    spare = await self._sender.balance_for(deposit + gas_wei) - gas_wei
                     deposit = Wei(max(challenge_deposit(replica.history.head.base_fee), min(deposit, spare)))
                 await self._send(calls.challenge_call(batch, index), value=deposit)
             case Duty.PROVE, Batch() as batch:
@@ -119,11 +120,11 @@ class HubCaller:
 
     async def _check_reserve(self, gas: int, value: int = 0) -> None:
         """Refuse to spend the money for one challenge. A thief could provoke such calls before it steals."""
-        access = self._replica.access
         gas = gas + self._proof_gas
         price = await self._price()
         reserve = self._deposit() + CALL_GAS * price
-        if challenge_deposit(0) <= await access.balance(self.account) < reserve + value + gas * price:
+        needed = reserve + value + gas * price
+        if challenge_deposit(0) <= await self._sender.balance_for(needed) < needed:
             raise InsufficientFunds(
                 f"{checksum_address(self.account)} keeps its last money to challenge a "
                 "false block: send money to the account"
@@ -134,7 +135,8 @@ class HubCaller:
         last = self._replica.history.last_batch
         if last is None or last.operator != self.account or not self._replica.can_be_removed(last):
             return
-        if await self._replica.access.balance(self.account) < (GAS_CAP + gas) * await self._price():
+        needed = (GAS_CAP + gas) * await self._price()
+        if await self._sender.balance_for(needed) < needed:
             raise InsufficientFunds(
                 f"{checksum_address(self.account)} keeps its last money to prove a challenged block: "
                 "send money to the account"

@@ -11,11 +11,11 @@ from noria.bindings.market.values import JobState
 from noria.bindings.views import UndecodableReturnData
 from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
-from noria.client.linger.closing import lingered_jobs
 from noria.client.stored_jobs.chain import warn_of_unread
 from noria.client.stored_jobs.store import detached_words_of, linger_words
 from noria.client.wallet import faucet
 from noria.client.wallet_jobs import find_jobs
+from noria.market.requester.lifecycle.unlocking import lingered_jobs
 from noria.market.requester.status import rough_duration
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount

@@ -24,15 +24,15 @@ import msgspec
 import noria
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
-from noria.client.job.recovery import end_stored_job
 from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import RequesterAccess, open_requester_access
-from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.network_access import open_requester_access
 from noria.client.providers.saved_network import SavedNetworkError, node_for
 from noria.client.wallet import Wallet
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import LIVE_STATES, JobJournal, JournalError, StoredJob
+from noria.market.requester.lifecycle.ending import end_stored_job
+from noria.market.requester.lifecycle.unlocking import let_payments_pass
 from noria.primitives.keys import PrivateKey
 
 GUARD_VARIABLE: Final = "NORIA_JOB_GUARD"
@@ -160,16 +160,6 @@ def _own_row(order: _Order, journal: JobJournal) -> StoredJob | None:
     return rows.get(order.guard) or rows.get(order.client)
 
 
-async def _let_payments_pass(access: RequesterAccess, stored: StoredJob) -> None:
-    """Wait a limited time while the wallet has pending transactions, whose successors need the next nonce."""
-    account = stored.requester
-    included = access.mined_nonce if isinstance(access, RpcAccess) else access.final_nonce
-    with suppress(TimeoutError):
-        async with asyncio.timeout(GRACE_SECONDS):
-            while await access.nonce(account) > await included(account):
-                await access.wait_head((await access.head()).number, RETRY_SECONDS)
-
-
 async def _close(order: _Order, journal: JobJournal) -> bool:
     """Close the job, and no other. Return whether the guard is done; miners send the refund."""
     stored = _own_row(order, journal)
@@ -189,7 +179,8 @@ async def _close(order: _Order, journal: JobJournal) -> bool:
         if access.genesis_root != stored.chain:
             return False
         if stored.lingers_until is not None:
-            await _let_payments_pass(access, stored)
+            # The successors of pending transactions need the next nonce.
+            await let_payments_pass(access, stored.requester)
         chain = JobContract(access, TransactionSender(access, PrivateKey(order.wallet_key)))
         # The second pass repeats a closing that a reorganisation has reverted.
         for is_last in (False, True):

@@ -6,6 +6,7 @@ import builtins
 import os
 from typing import TYPE_CHECKING, Final
 
+from noria.market.requester.lifecycle.unlocking import CLOSE_BLOCKS_MAX
 from noria.primitives.errors import InvalidOption
 from noria.primitives.times import duration_seconds
 
@@ -17,8 +18,6 @@ LINGER_VARIABLE: Final = "NORIA_LINGER"
 DEFAULT_SECONDS: Final = 600.0
 AGE_SECONDS_MAX: Final = 3_600.0
 """No program adopts a job that was opened longer ago."""
-CLOSE_BLOCKS_MAX: Final = 64
-"""Local networks and groups refund within this many blocks. Elsewhere, a payment cannot wait for a refund."""
 
 
 def linger_of(linger: object, settings: JobThreadSettings) -> float | None:

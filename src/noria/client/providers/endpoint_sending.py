@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -55,10 +54,15 @@ def send_unlocked(node: Endpoint, sender: bytes, payment: Payment) -> str:
 
 def send_signed(node: Endpoint, key: PrivateKey, payment: Payment) -> str:
     """Fill in nonce, gas and fees, sign and send; return the transaction's hash."""
-    if payment.value:
-        from noria.client.linger.closing import free_locked_at
+    if not payment.value:
+        return _sign_and_send(node, key, payment)
+    from noria.client.linger.closing import unlocking_at
 
-        asyncio.run(free_locked_at(node.url, key, payment.value + CLOSING_GAS_WEI))
+    with unlocking_at(node.url, key, payment.value + CLOSING_GAS_WEI):
+        return _sign_and_send(node, key, payment)
+
+
+def _sign_and_send(node: Endpoint, key: PrivateKey, payment: Payment) -> str:
     data = payment.data
     account = "0x" + key.address.hex()
     block = node.call("eth_getBlockByNumber", "latest", False)

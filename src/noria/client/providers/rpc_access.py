@@ -11,7 +11,7 @@ import itertools
 import logging
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from dataclasses import dataclass
 from typing import Any, Final, Self
 
@@ -347,11 +347,11 @@ class RpcAccess:
         """Return the next nonce, counting pending transactions."""
         return await self._number("eth_getTransactionCount", "0x" + account.hex(), "pending")
 
-    async def free_locked(self, key: PrivateKey, needed: int) -> None:
+    def unlocking(self, key: PrivateKey, needed: int) -> AbstractAsyncContextManager[None]:
         """See `UnlockingAccess`."""
-        from noria.client.linger.closing import free_locked
+        from noria.market.requester.lifecycle.unlocking import unlocking
 
-        await free_locked(self, key, needed)
+        return unlocking(self, self.facts.parameters, key, needed)
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""

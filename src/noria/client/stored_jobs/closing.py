@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from noria.bindings.sending import TransactionSender
-from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs, end_job
+from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.stored_jobs.chain import Connect, read_on_chain, settle
@@ -16,6 +16,7 @@ from noria.client.stored_jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_o
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import DELETED, DETACHED, JobJournal, StoredJob
+from noria.market.requester.lifecycle.ending import end_job
 from noria.primitives.errors import OperationError
 
 END_SECONDS: Final = 120.0

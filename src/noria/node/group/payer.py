@@ -108,7 +108,8 @@ class Payer:
     async def _promise(self, wei: int) -> TransactionSender:
         """Choose an account, and set the amount aside in it."""
         for sender in self._senders:
-            free = await self._access.balance(sender.address) - self._promised[sender] - RESERVE
+            balance = await sender.balance_for(wei + self._promised[sender] + RESERVE)
+            free = balance - self._promised[sender] - RESERVE
             if free >= wei:
                 self._promised[sender] += wei
                 return sender

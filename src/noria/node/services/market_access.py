@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractAsyncContextManager
+from dataclasses import asdict
 from typing import Final
 
 from noria._core import Header
@@ -16,6 +18,7 @@ from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.directory import MinerDirectory
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 
 ADDRESSES_MAX: Final = 8
@@ -52,6 +55,17 @@ class NodeAccess(ExecutionAccess):
     async def finalised_number(self) -> int:
         """Return the number of the last final block."""
         return self._chain.payload_at("finalized").number
+
+    async def final_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in final blocks."""
+        final = self._chain.payload_at("finalized")
+        return int((await self._read(self._engine.account, final.hash, account)).nonce)
+
+    def unlocking(self, key: PrivateKey, needed: int) -> AbstractAsyncContextManager[None]:
+        """See `UnlockingAccess`. A miner's account may also be its owner's wallet."""
+        from noria.market.requester.lifecycle.unlocking import unlocking
+
+        return unlocking(self, asdict(self._chain.rules.parameters), key, needed)
 
     async def contact(self, miner: Address) -> MinerContact | None:
         """Return a miner's peer id and known addresses, or `None` if it is not registered."""

@@ -12,7 +12,7 @@ from noria.bindings.market.calls import update_call
 from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_inactive
-from noria.bindings.sending import TransactionOverdue, TransactionReverted, send_transaction
+from noria.bindings.sending import TransactionOverdue, TransactionReverted, balance_for, send_transaction
 from noria.client.wallet import GroupDeclines, NoFaucet, faucet
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
@@ -332,7 +332,7 @@ class Onboarding:
         address = self.address
         # A registered miner needs a top-up only once its gas reserve is nearly spent.
         needed = bond + (GAS_RESERVE if bond else GAS_RESERVE // 20)
-        balance = await self._access.balance(address)
+        balance = await balance_for(self._access, self._account, needed)
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)

@@ -131,12 +131,13 @@ def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[lis
 
 def close_lingering_jobs(network: Network) -> None:
     """Close the wallet's lingering jobs while their miners can still be paid. Their guards then end."""
-    from noria.client.linger.closing import free_locked_at, lingered_jobs
+    from noria.client.linger.closing import close_lingering_at
     from noria.client.wallet import WalletError, open_wallet, wallet_address
+    from noria.market.requester.lifecycle.unlocking import lingered_jobs
 
     with suppress(WalletError):
         if (account := wallet_address()) is not None and lingered_jobs(account):
-            asyncio.run(free_locked_at(str(network.folder), open_wallet(create=False).key))
+            close_lingering_at(str(network.folder), open_wallet(create=False).key)
 
 
 def delete_network(network: Network) -> None:

@@ -90,7 +90,8 @@ class SeatKeeper:
             self.reason = self.unfit
             return
         # The miner keeps as much for its own gas as the signer gets.
-        self.missing = Wei(max(0, bond + 2 * GAS_MONEY - await self._access.balance(self._miner)))
+        needed = bond + 2 * GAS_MONEY
+        self.missing = Wei(max(0, needed - await self._sender.balance_for(needed)))
         if self.missing:
             self.missing = Wei((self.missing // NOR + 1) * NOR)
             self.reason = (

@@ -343,7 +343,8 @@ class MessageRelayer:
         self._advances.open.add(request.id)
         steps = RESERVE_FORWARDS + len(self._advances.open)
         reserve = steps * forward_reward(self._replica.history.head.base_fee)
-        if await self._main.balance(account.address) < self._relaying_wei + value + reserve:
+        balance = await account.main.balance_for(self._relaying_wei + value + reserve)
+        if balance < self._relaying_wei + value + reserve:
             self._advances.open.discard(request.id)
             raise InsufficientFunds(
                 "the message relayer cannot pay for more requests until its earnings arrive: send money to "

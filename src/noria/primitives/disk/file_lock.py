@@ -16,6 +16,11 @@ def try_lock(file: IO[str] | int) -> bool:
     return True
 
 
+def release_lock(file: IO[str] | int) -> None:
+    """End a lock. Closing the file would not do that while a forked child has it open."""
+    fcntl.flock(file, fcntl.LOCK_UN)
+
+
 def wait_for_lock(
     file: IO[str],
     limit_seconds: float,

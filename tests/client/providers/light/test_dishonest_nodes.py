@@ -12,11 +12,11 @@ from noria.bindings.access import ChainAccessError, MinerContact
 from noria.bindings.market.views import read_assignments, read_job_count
 from noria.bindings.sending import send_transaction
 from noria.bindings.transactions import sign_transaction
-from noria.client.job import recovery
 from noria.client.providers.light.folder import read_folder, write_folder
 from noria.execution.fees import DEFAULT_TIP
 from noria.execution.system_contracts import JOB_MARKET
 from noria.light import messages as m
+from noria.market.requester.lifecycle import ending
 from noria.network.cards import ContactCard, Relay, encode_page, sign_card
 from noria.network.errors import Refusal
 from noria.network.light import light_protocol
@@ -201,12 +201,12 @@ async def test_hidden_events_do_not_strand_a_budget(world, monkeypatch):
     laptop = await world.laptop()
     stored = SimpleNamespace(session_key=SESSION.secret, number=None, opening_block=opened.block)
 
-    assert (await recovery._find(laptop, stored)).number == 2
-    assert await recovery._scan(laptop, USER.address, 0) is None
-    monkeypatch.setattr(recovery, "SCANNED_MAX", 1)
-    assert (await recovery._scan(laptop, SESSION.address, opened.block)).number == 2
+    assert (await ending._find(laptop, stored)).number == 2
+    assert await ending._scan(laptop, USER.address, 0) is None
+    monkeypatch.setattr(ending, "SCANNED_MAX", 1)
+    assert (await ending._scan(laptop, SESSION.address, opened.block)).number == 2
     with pytest.raises(ChainAccessError, match="too many later jobs"):
-        await recovery._find(laptop, stored)
+        await ending._find(laptop, stored)
 
 
 @in_world()

@@ -7,6 +7,7 @@ import secrets
 import statistics
 import time
 from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final, Self
@@ -190,11 +191,15 @@ class LightAccess:
         """Return an account's balance."""
         return Wei((await self._reads.account(await self._confirmed(), account)).balance)
 
-    async def free_locked(self, key: PrivateKey, needed: int) -> None:
+    def unlocking(self, key: PrivateKey, needed: int) -> AbstractAsyncContextManager[None]:
         """See `UnlockingAccess`."""
-        from noria.client.linger.closing import free_locked
+        from noria.market.requester.lifecycle.unlocking import unlocking
 
-        await free_locked(self, key, needed)
+        return unlocking(self, self.facts.parameters, key, needed)
+
+    async def mined_nonce(self, account: Address) -> int:
+        """Return how many transactions of an account are in confirmed blocks."""
+        return (await self._reads.account(await self._confirmed(), account)).nonce
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""

@@ -1,0 +1,121 @@
+"""Close lingering jobs early, because a payment needs their money.
+
+A refused transaction is never signed again, because a node could include both versions. So the money must be
+free before the signature. While a job lingers, an account's payments therefore take turns, and each waits for
+the blocks of the earlier ones before it reads the balance.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Mapping
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from dataclasses import replace
+from typing import Final
+
+from noria.bindings.access import AccountAccess, ChainAccessError
+from noria.bindings.market.job_on_chain import refund_seconds
+from noria.bindings.sending import TransactionSender, confirmation_wait_seconds
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
+from noria.market.requester.lifecycle.ending import end_stored_job
+from noria.market.requester.status import rough_duration
+from noria.primitives.disk.file_lock import release_lock, try_lock
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
+
+CLOSE_BLOCKS_MAX: Final = 64
+"""Local networks and groups refund within this many blocks. Elsewhere, a payment cannot wait for a refund."""
+PENDING_SECONDS: Final = 30.0
+"""Time for an account's pending transactions to reach a block."""
+REFUND_SECONDS: Final = 60.0
+"""Time for closing jobs and receiving their refunds."""
+BLOCK_SECONDS: Final = 5.0
+TURN_POLL_SECONDS: Final = 0.05
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+
+def lingered_jobs(account: Address) -> list[StoredJob]:
+    """Return `JobJournal.lingered`; nothing if the user's journal is missing or damaged."""
+    with suppress(JournalError, OSError):
+        if journal_path().exists():
+            with closing(JobJournal()) as journal:
+                return journal.lingered(account)
+    return []
+
+
+@asynccontextmanager
+async def unlocking(
+    access: AccountAccess, parameters: Mapping[str, int], key: PrivateKey, needed: float
+) -> AsyncIterator[None]:
+    """Implement `UnlockingAccess` for a chain with these `parameters`.
+
+    A failure is only logged: the payment that follows reports what it lacks.
+    """
+    if not _locking_jobs(access, key.address):
+        yield
+        return
+    limit_seconds = PENDING_SECONDS + REFUND_SECONDS + 3 * confirmation_wait_seconds(access)
+    async with _turn(key.address, limit_seconds):
+        try:
+            async with asyncio.timeout(limit_seconds):
+                await _free(access, parameters, key, needed)
+        except (ChainAccessError, JournalError, TimeoutError) as error:
+            reason = str(error) or "no refund came in time"
+            LOGGER.warning("a lingering job still locks its budget: %s", reason)
+        yield
+
+
+async def let_payments_pass(access: AccountAccess, account: Address) -> None:
+    """Wait a limited time while an account has pending transactions."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(PENDING_SECONDS + confirmation_wait_seconds(access)):
+            while True:
+                block = (await access.head()).number
+                if await access.nonce(account) <= await access.mined_nonce(account):
+                    return
+                await access.wait_head(block, BLOCK_SECONDS)
+
+
+def _locking_jobs(access: AccountAccess, account: Address) -> list[StoredJob]:
+    return [each for each in lingered_jobs(account) if each.chain == access.genesis_root]
+
+
+@asynccontextmanager
+async def _turn(account: Address, limit_seconds: float) -> AsyncIterator[None]:
+    """Exclude the account's other payments in all processes. One that is stuck holds up none for ever."""
+    journal = journal_path()
+    with ExitStack() as stack:
+        with suppress(OSError, TimeoutError):
+            file = stack.enter_context(journal.with_name(f"{journal.name}.{account.hex()}.lock").open("a"))
+            async with asyncio.timeout(limit_seconds):
+                while not try_lock(file):
+                    await asyncio.sleep(TURN_POLL_SECONDS)
+            stack.callback(release_lock, file)
+        yield
+
+
+async def _free(access: AccountAccess, parameters: Mapping[str, int], key: PrivateKey, needed: float) -> None:
+    await let_payments_pass(access, key.address)
+    if await access.balance(key.address) >= needed:
+        return
+    chain = JobContract(access, TransactionSender(access, key))
+    with closing(JobJournal()) as journal:
+        jobs = _locking_jobs(access, key.address)
+        left = [replace(each, is_alive=False) for each in jobs if journal.release(each.id)]
+        while left:
+            block = (await access.head()).number
+            for stored in list(left):
+                state, _, number = await end_stored_job(access, chain, stored)
+                journal.set_state(stored.id, state, number)
+                if state != "closing" or number is None:
+                    left.remove(stored)
+            if left and parameters.get("close_blocks", 0) > CLOSE_BLOCKS_MAX:
+                when = rough_duration(refund_seconds(parameters))
+                number = left[0].number
+                LOGGER.warning("the lingering job %s is closed, and refunds within about %s", number, when)
+                return
+            if left:
+                await access.wait_head(block, BLOCK_SECONDS)
