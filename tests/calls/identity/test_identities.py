@@ -5,6 +5,7 @@ import dataclasses
 import importlib
 import sys
 import types
+import warnings
 from pathlib import Path
 
 import numpy as np
@@ -13,7 +14,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.client.resume.identity.fingerprint import STATE, STRUCTURE, Fingerprint
+from noria.client.resume.reader import Reader
+from noria.native.client.backend import NativeCalls
+from noria.native.client.image.origins import Origins
+from noria.native.client.limits import CallOptions
+from noria.native.client.resume.tier import NativeTier
 from noria.work.capture.pickled import Pickle, Pickled
+from noria.work.preludes.call_setup import NO_SETUP
 from tests.calls.identity.probe import TIERS, identities
 
 on_both_tiers = pytest.mark.parametrize("tier", TIERS)
@@ -31,6 +38,9 @@ def closure(k):
     return lambda: k * SHIFT
 def uses_alpha(x):
     import alpha
+def cores():
+    import os
+    return os.cpu_count()
 """
 LEAVES = [None, 0, 0.0, -0.0, False, 0j, "", "R", b"", bytes(8), np.int64(0), np.float64(0), np.int8(0), abs]
 VALUES = st.recursive(
@@ -174,6 +184,67 @@ def test_an_optional_package_counts_by_its_version_and_not_by_its_import(lab, tm
     assert found[1].changes(found[0]) == ["the package beta"]
     monkeypatch.setitem(sys.modules, "beta", types.ModuleType("beta"))
     assert identify("native", lab.uses_alpha, 1)[1] == found[1]
+
+
+@pytest.fixture
+def optional_beta(tmp_path, monkeypatch):
+    site = tmp_path / "site-packages"
+    install(site, "alpha", "1.0", 'Requires-Dist: beta; extra == "plot"\n')
+    install(site, "beta", "1.0")
+    monkeypatch.syspath_prepend(site)
+
+
+@pytest.mark.usefixtures("optional_beta")
+def test_an_optional_package_counts_if_the_scripts_text_decides_its_use(lab, tmp_path, monkeypatch):
+    def fingerprint(text, **options):
+        script = types.ModuleType("__main__")
+        script.__file__ = str(tmp_path / "main.py")
+        Path(script.__file__).write_text(text)
+        monkeypatch.setitem(sys.modules, "__main__", script)
+        return identify("native", lab.uses_alpha, 1, **options)[1]
+
+    def changes(text, **options):
+        return fingerprint(text, **options).changes(fingerprint("'A docstring.'"))
+
+    named = ["the use of the optional package beta"]
+    assert changes("'A docstring.'\nimport os\nfrom beta.plots import line") == named
+    assert changes("", packages=["beta"]) == named
+    assert changes("import os, json\nsweep()\nimport beta") == []
+
+
+@pytest.mark.usefixtures("optional_beta")
+@pytest.mark.parametrize(("was_loaded", "word"), [(False, "without"), (True, "with")])
+def test_a_miners_result_warns_if_an_optional_package_has_come_or_gone(lab, monkeypatch, was_loaded, word):
+    def reader(is_loaded):
+        monkeypatch.setitem(sys.modules, "beta", types.ModuleType("beta") if is_loaded else None)
+        tier = NativeTier(NativeCalls(CallOptions(), Origins(), NO_SETUP, None, None, None, False))
+        tier.decode = lambda *_: None
+        return Reader(tier, "uses_alpha", lab.uses_alpha)
+
+    def reuse(is_loaded, replicas):
+        result = types.SimpleNamespace(replicas=replicas)
+        reader(is_loaded).decode(legend, result, (), is_kept=False, is_whole=True)
+
+    first = reader(was_loaded)
+    legend = first.legend(first.freeze()((), ""), ())
+    with warnings.catch_warnings(action="error"):
+        reuse(was_loaded, ["a receipt"])
+        reuse(not was_loaded, [])
+    with pytest.warns(RuntimeWarning, match=f"computed {word} the optional package beta"):
+        reuse(not was_loaded, ["a receipt"])
+
+
+def test_the_cores_count_if_the_code_asks_for_them(lab):
+    def changes(fn):
+        calls = (
+            NativeCalls(CallOptions(cores_per_call=n), Origins(), NO_SETUP, None, None, None, False)
+            for n in (1, 2)
+        )
+        one, two = (NativeTier(each).identity(fn).call((), {})[1] for each in calls)
+        return two.changes(one)
+
+    assert changes(lab.cores) == ["the number of cores"]
+    assert changes(lab.shifted) == []
 
 
 def test_a_pickle_that_is_too_deep_to_read_counts_by_its_bytes(lab):

@@ -65,10 +65,13 @@ class ResumingDispatcher(Dispatcher[F]):
         function.reader.freeze()
         plan = self._backend.plan_call(fn, files)
         (call,) = record.calls
+        waiting = self._run.program.waiting
+        waiting.add(call.key)
 
         def start(prepared: object, arrived: Arguments) -> Future[Any]:
             function.identity.refresh()
             digest, fingerprint = function.identity.call(*arrived)
+            waiting.discard(call.key)
             call.key = blake3(call.key + digest)
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]

@@ -57,7 +57,7 @@ class ResumedFunction:
         """Return a finished future with the properties of `kind`, or None if the call must run."""
         self.run.look_up(self.name, call)
         try:
-            reused = self.run.values.take(self.reader, call, {0: values})
+            reused = self.run.values.take(self.reader, call, values, {0: values})
         except FileExistsError as error:
             failed: DependantFuture[Any] = DependantFuture(kind)
             failed.abandon(error.with_traceback(None))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -16,6 +16,13 @@ Code: TypeAlias = Mapping[str, object]
 """The functions and classes of a unit, by their labels."""
 
 NAMESAKE: Final = "#"
+
+
+class SetOrder(NamedTuple):
+    """The digests of the hashes of a set's members: sorted, and in the order in which they travel."""
+
+    members: bytes
+    order: bytes
 
 
 class Legend(msgspec.Struct, frozen=True):
@@ -29,6 +36,19 @@ class Legend(msgspec.Struct, frozen=True):
     widens_positions: bool = False
     may_draw: bool = True
     """Whether the calls may draw random numbers."""
+    sets: tuple[SetOrder, ...] = ()
+    optional: dict[str, bool] = {}
+    """The optional dependencies of a native unit's packages, and whether miners install each."""
+
+    def is_reordered(self, present: Legend) -> bool:
+        """Return whether a set of the `present` call may have had another order in this unit."""
+        stored = _by_members(self.sets)
+        return any(
+            # A unit may hold equal sets of other calls.
+            stored[members] != orders and len({*stored[members], *orders}) > 1
+            for members, orders in _by_members(present.sets).items()
+            if members in stored
+        )
 
     def resolved(self, present: Code, *, trusts_order: bool) -> Code:
         """Return the `present` code by the stored labels. Only their order tells namesakes apart."""
@@ -38,6 +58,13 @@ class Legend(msgspec.Struct, frozen=True):
             for label, name in self.names.items()
             if name in known and (trusts_order or NAMESAKE not in name)
         }
+
+
+def _by_members(sets: Iterable[SetOrder]) -> dict[bytes, list[bytes]]:
+    orders: dict[bytes, list[bytes]] = {}
+    for members, order in sets:
+        orders.setdefault(members, []).append(order)
+    return orders
 
 
 def by_name(code: Iterable[object]) -> dict[str, object]:

@@ -75,7 +75,7 @@ class ResumedMap:
         units = self._units
         calls = [self._calls.pop(position) for position in range(first, first + len(items))]
         try:
-            values = self._stored_values(calls)
+            values = self._stored_values(calls, items)
         except BaseException:
             units.skip(group)
             raise
@@ -100,11 +100,12 @@ class ResumedMap:
                 if call.earlier is not None and call.result is not None and not _is_scalar(item):
                     self._neighbours[call.result][call.earlier.position] = item
 
-    def _stored_values(self, calls: list[KeyedCall]) -> list[Any] | None:
+    def _stored_values(self, calls: list[KeyedCall], items: Items) -> list[Any] | None:
         if calls[0].result is None:
             return None
         neighbours = self._neighbours.get(calls[0].result, {})
-        taken = [self._run.values.take(self._function.reader, call, neighbours) for call in calls]
+        take = partial(self._run.values.take, self._function.reader)
+        taken = [take(call, item, neighbours) for call, item in zip(calls, items, strict=True)]
         values = [reused.value for reused in taken if reused is not None]
         return values if len(values) == len(calls) else None
 

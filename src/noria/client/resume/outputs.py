@@ -6,11 +6,13 @@ import hashlib
 import os
 import stat
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
 from noria.client.files.output import Content, OutputFolder, saved_names
+from noria.client.job.warnings import warn_of_job
+from noria.client.resume.program import Program
 from noria.client.resume.tables import Tables
 from noria.work.files.manifest import CHUNK_BYTES
 
@@ -21,7 +23,7 @@ class Outputs:
     With `replaces_all`, they make way for any call. The files of this run's results always stay.
     """
 
-    def __init__(self, output: OutputFolder, tables: Tables, *, replaces_all: bool) -> None:
+    def __init__(self, output: OutputFolder, tables: Tables, program: Program, *, replaces_all: bool) -> None:
         self.path = output.path
         self.finished: set[bytes] = set()
         """The keys of the calls that have their results."""
@@ -30,6 +32,15 @@ class Outputs:
         self._replaces_all = replaces_all
         self._lock = threading.Lock()
         self._current: set[str] = set()
+        self._program = program
+
+    def watch(self, folder_id: bytes) -> None:
+        """Let the program's end warn of the files of calls that it no longer makes."""
+        program = self._program
+        if (folder_id, self.path) not in program.conclusions:
+            query = "select name, key, digest from outputs where program = ? order by name"
+            earlier = self._tables.query(query, program.name)
+            program.conclusions[folder_id, self.path] = partial(_warn_of_left, program, self.path, earlier)
 
     def write(self, key: bytes, files: Mapping[str, Content], unit: bytes) -> dict[str, bytes]:
         """Write a call's files like `OutputFolder.write`, and return their digests."""
@@ -43,11 +54,11 @@ class Outputs:
                     self._output.set_aside(saved, former)
                     found = None
                 if found is None:
-                    new.append((saved, key, digests[name], unit))
-                self._current.add(saved)
+                    new.append((saved, key, digests[name], unit, self._program.name))
+                self._claim([saved])
             # This comes first, so that the files of a killed run do not pass for the user's.
             if new:
-                self._tables.write(("replace into outputs values (?, ?, ?, ?)", new))
+                self._tables.write(("replace into outputs values (?, ?, ?, ?, ?)", new))
             self._output.write(files, unit)
         return digests
 
@@ -67,16 +78,24 @@ class Outputs:
                     )
                 is_complete = False
             if is_complete:
-                self._current.update(names.values())
+                self._claim(list(names.values()))
         return is_complete
 
-    def stale(self) -> list[str]:
+    def conclude(self) -> list[str]:
         """Name the unedited files that only an earlier result of a `finished` call has."""
+        # A script may have been renamed, or a call moved to another cell.
+        others = self._tables.query("select name from outputs where program != ?", self._program.name)
+        if moved := [(self._program.name, name) for (name,) in others if name in self._current]:
+            self._tables.write(("update outputs set program = ? where name = ?", moved))
         return [
             name
             for name, key, digest in self._tables.query("select name, key, digest from outputs order by name")
             if key in self.finished and name not in self._current and _file_digest(self.path / name) == digest
         ]
+
+    def _claim(self, names: list[str]) -> None:
+        self._current.update(names)
+        self._program.files.update(self.path / name for name in names)
 
     def _former_unit(self, key: bytes, name: str, digest: bytes | None) -> bytes | None:
         """Return the unit that wrote a file, if the file may make way for the call with this key."""
@@ -84,6 +103,29 @@ class Outputs:
         if rows and name not in self._current and (self._replaces_all or rows[0][0] == key):
             return bytes(rows[0][1])
         return None
+
+
+def warn_of_stale(names: Sequence[str], origin: str) -> None:
+    """Warn of the files that earlier calls have left in the output folder, if there are any."""
+    if names:
+        more = f" and {len(names) - 1:,} more" * (len(names) > 1)
+        warn_of_job(
+            f"the output folder still has {names[0]!r}{more} from {origin}: delete them if they are "
+            "outdated, or name another output folder",
+            RuntimeWarning,
+        )
+
+
+def _warn_of_left(program: Program, folder: Path, earlier: Sequence[tuple[str, bytes, bytes]]) -> None:
+    """Warn of the unedited files of the program's earlier runs whose calls this one has not made."""
+    names = [
+        name
+        for name, key, digest in earlier
+        if key not in program.keys
+        and folder / name not in program.files
+        and _file_digest(folder / name) == digest
+    ]
+    warn_of_stale(names, "calls that only an earlier run has made")
 
 
 def _content_digest(content: Content) -> bytes:

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from noria.client.job.warnings import warn_of_job
 from noria.client.resume.legends import NAMESAKE, Code, Legend, by_name
 from noria.client.resume.tier import Decoded, Encode, Tier
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -54,9 +55,32 @@ class Reader:
         `is_kept` says that the function has changed, and `is_whole` that `values` covers all its calls.
         """
         sent, present = self._present(values, legend.runtime)
+        # This machine's jail has all packages, whatever the script imports.
+        if legend.optional and result.replicas and not is_kept:
+            self._warn_of_packages(legend, self.tier.legend(sent))
         is_alike = is_whole or present.keys() == self._present((), legend.runtime)[1].keys()
         code = legend.resolved(present, trusts_order=is_alike and not is_kept)
         return self.tier.decode(self.name, sent, legend, code, result)
+
+    def is_reordered(self, legend: Legend, values: Sequence[object]) -> bool:
+        """Return whether a call would now get a set in another order than a stored unit did."""
+        if not legend.sets:
+            return False
+        sent, _ = self._present(values, legend.runtime)
+        return legend.is_reordered(self.tier.legend(sent))
+
+    def _warn_of_packages(self, stored: Legend, present: Legend) -> None:
+        """Only warn, because an unchanged script may import a package earlier or later than before."""
+        for name, is_installed in present.optional.items():
+            if stored.optional.get(name, is_installed) != is_installed:
+                then = "without" if is_installed else "with"
+                now = "has now imported" if is_installed else "has not imported"
+                warn_of_job(
+                    f"stored results of {self.name} were computed {then} the optional package {name}, which "
+                    f"this process {now}, so new ones may differ: to replace them, name it in packages= and "
+                    'pass changed="rerun", or use a new folder',
+                    RuntimeWarning,
+                )
 
     def _present(self, values: Sequence[object], runtime: str) -> tuple[Any, Code]:
         objects = [value for value in values if type(value) not in SCALARS]

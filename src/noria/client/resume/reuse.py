@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.output import saved_names
 from noria.client.resume.checks import Checks
+from noria.client.resume.legends import Legend
 from noria.client.resume.outputs import Outputs
 from noria.client.resume.reader import Reader
 from noria.client.resume.samples import Samples
@@ -24,6 +25,7 @@ OPEN_BYTES_MAX: Final = 64 << 20
 DAMAGED: Final = "damage in the folder"
 UNKNOWN_CODE: Final = "a class or function that cannot be found"
 DELETED: Final = "missing files"
+REORDERED: Final = "another order of a set"
 
 Neighbours: TypeAlias = Mapping[int, Sequence[object]]
 """The arguments of those calls of a stored unit that this run knows, by their positions in it."""
@@ -44,7 +46,7 @@ class _Open:
     """A decoded unit, with the values that no call has taken yet."""
 
     finished: Finished
-    may_draw: bool
+    legend: Legend
     result: VerifiedResult
     values: dict[int, Any]
     log: bytes
@@ -67,8 +69,10 @@ class StoredValues:
         self._open_bytes = 0
         self._objections: dict[int, str] = {}
 
-    def take(self, reader: Reader, call: KeyedCall, neighbours: Neighbours) -> Reused | None:
-        """Return a call's stored result, or None if it must run.
+    def take(
+        self, reader: Reader, call: KeyedCall, values: Sequence[object], neighbours: Neighbours
+    ) -> Reused | None:
+        """Return the stored result of a call with these arguments, or None if it must run.
 
         Raises
         ------
@@ -90,6 +94,8 @@ class StoredValues:
                 return self._refuse(DAMAGED)
             value = unit.values.pop(row.position)
             self._keep(row.result, unit)
+        if not is_kept and reader.is_reordered(unit.legend, values):
+            return self._refuse(REORDERED)
         paths = {}
         if self._outputs is not None:
             if unit.files:
@@ -98,7 +104,7 @@ class StoredValues:
                 return self._refuse(DELETED)
             self._outputs.finished.add(call.key)
             paths = {name: self._outputs.path / saved for name, saved in saved_names(finished.files).items()}
-        self._samples.add(reader.name, call, may_repeat=unit.may_draw, is_kept=is_kept)
+        self._samples.add(reader.name, call, may_repeat=unit.legend.may_draw, is_kept=is_kept)
         self._tally.add_reused(is_kept=is_kept)
         return Reused(value, unit.result, unit.log, unit.files, paths)
 
@@ -126,7 +132,7 @@ class StoredValues:
         except MalformedResult:
             return UNKNOWN_CODE
         values = values_of(finished.shape, decoded.value, len(finished.calls))
-        return _Open(finished, legend.may_draw, result, dict(enumerate(values)), decoded.log, decoded.files)
+        return _Open(finished, legend, result, dict(enumerate(values)), decoded.log, decoded.files)
 
     def _pop(self, number: int) -> _Open | None:
         if unit := self._open.pop(number, None):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable
@@ -18,7 +19,8 @@ from noria.client.resume.errors import RunChanged
 from noria.client.resume.folder import open_folder
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.option import Changed
-from noria.client.resume.outputs import Outputs
+from noria.client.resume.outputs import Outputs, warn_of_stale
+from noria.client.resume.program import current_program
 from noria.client.resume.reuse import StoredValues
 from noria.client.resume.samples import Samples
 from noria.client.resume.tables import KeyedCall, Row, Tables
@@ -81,9 +83,12 @@ class Run:
         self.checks = Checks(self.folder, policy)
         self.tally = Tally(os.fspath(resume))
         weakref.finalize(self, self.tally.say)
+        self.program = current_program()
+        self.program.executors += 1
         self.outputs: Outputs | None = None
         if files.output is not None:
-            self.outputs = Outputs(files.output, self.tables, replaces_all=changed == "rerun")
+            self.outputs = Outputs(files.output, self.tables, self.program, replaces_all=changed == "rerun")
+            self.outputs.watch(self.folder.id)
         self.samples = Samples(self.folder.id, is_seeded=streams.is_seeded)
         self.values = StoredValues(self.tables, self.checks, self.outputs, self.tally, self.samples)
         self.withdraw: Callable[[bytes], object] | None = None
@@ -136,6 +141,8 @@ class Run:
 
     def look_up(self, name: str, call: KeyedCall) -> None:
         """Find what earlier runs have left for a call, or raise `RunChanged`."""
+        if self.outputs is not None:
+            self.program.keys.add(call.key)
         rows = self.tables.rows(call.key)
         equal = (row for row in rows if row.fingerprint == call.fingerprint.digest)
         call.earlier = next((row for row in equal if not self.tables.is_mixed(row.seed)), None)
@@ -156,15 +163,19 @@ class Run:
     def interrupt(self) -> None:
         """Note that running calls and audits are stopped, and let no result wait for room on the disk."""
         self._is_interrupted = True
+        self.program.is_whole = False
         self.tables.abandon()
 
     def close(self) -> None:
         """Conclude after the last call, and unlock the folder."""
         if not self._unlock.alive or os.getpid() != self._owner:
             return
+        if sys.exception() is not None:
+            self.program.is_whole = False
+        self.program.executors -= 1
         try:
             banned = self.checks.conclude(self.view(), is_interrupted=self._is_interrupted)
-            stale = self.outputs.stale() if self.outputs else []
+            stale = self.outputs.conclude() if self.outputs else []
         finally:
             self._unlock()
             self.values.clear()
@@ -175,13 +186,7 @@ class Run:
                 "script again to replace them",
                 ResultsCorrected,
             )
-        if stale:
-            more = f" and {len(stale) - 1:,} more" * (len(stale) > 1)
-            warn_of_job(
-                f"the output folder still has {stale[0]!r}{more} from another version of these calls, which "
-                "no longer write such files: delete them if they are outdated, or name another output folder",
-                RuntimeWarning,
-            )
+        warn_of_stale(stale, "another version of these calls, which no longer write such files")
 
     def _is_progress(self, row: Row) -> bool:
         """Return False for a call that has only failed, so that its function may be corrected."""

@@ -34,7 +34,7 @@ create table if not exists results (id integer primary key, finished blob);
 create table if not exists versions (function blob, fingerprint blob, primary key (function, fingerprint));
 create table if not exists variants (function blob primary key);
 create table if not exists shared (digest blob primary key, value blob);
-create table if not exists outputs (name text primary key, key blob, digest blob, unit blob);
+create table if not exists outputs (name text primary key, key blob, digest blob, unit blob, program text);
 """
 LEGENDS_MAX: Final = 64
 

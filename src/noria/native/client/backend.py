@@ -286,7 +286,7 @@ class NativeBackend:
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
         needed = self._requirements.get(kind, sent.requirements) | sent.requirements
         self._requirements[kind] = needed
-        resumed = self._resumed(files, sent)
+        resumed = self._resumed(files, replace(sent, requirements=needed))
         record = resumed.attempts if resumed else AttemptRecord()
         call = self._header(record, python=sent.python)
         if not isinstance(self._job, LocalJob):

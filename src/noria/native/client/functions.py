@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import marshal
+import pickle
 import sys
 import sysconfig
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
@@ -30,6 +31,9 @@ from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import NATIVE_RUNTIME
 from noria.work.guest.encoder import SCALARS
 from noria.work.results.decode import has_raised
+
+if TYPE_CHECKING:
+    from noria.client.resume.legends import SetOrder
 
 PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py_GIL_DISABLED') else ''}"
 
@@ -53,6 +57,8 @@ class NativeCall:
     """It holds none of the pieces."""
     code: Sequence[Any]
     """The functions and classes that the result may refer to, by their numbers."""
+    sets: tuple[SetOrder, ...] = ()
+    """The orders of its sets; empty without ``resume``."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -162,7 +168,16 @@ class NativeFunction:
             trusts=self._trusts,
             setup=self._builder.setup,
         )
-        return _Shared(image, pieces, numbers, generators, decode)
+        sets = self._sets(image.top, *parcels.values())
+        return _Shared(image, pieces, numbers, generators, decode, sets)
+
+    def _sets(self, *picklers: pickle.Pickler) -> tuple[SetOrder, ...]:
+        if not self._builder.is_resumed:
+            return ()
+        from noria.native.client.identity.set_orders import orders_in
+
+        has_hash_seed = "PYTHONHASHSEED" in dict(self._builder.setup.env)
+        return tuple(orders_in(picklers, self._builder.origins, has_hash_seed=has_hash_seed))
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
         arguments = Parcel((calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins)
@@ -183,7 +198,8 @@ class NativeFunction:
         pieces = *shared.pieces, b"".join(own)
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
             raise too_large(f"{self.name} with its arguments", size)
-        return NativeCall(PYTHON, image.needs.requirements, pieces, shared.decode, image.reach.code)
+        sets = shared.sets + self._sets(arguments)
+        return NativeCall(PYTHON, image.needs.requirements, pieces, shared.decode, image.reach.code, sets)
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +211,7 @@ class _Shared:
     numbers: dict[int, list[int]]
     generators: set[bytes]
     decode: Decode
+    sets: tuple[SetOrder, ...]
 
 
 def _numbers(parcel: Parcel, image: Image) -> list[int]:

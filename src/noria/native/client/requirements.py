@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import sys
 import warnings
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -63,10 +63,13 @@ class Requirements:
     ----------
     source_modules
         The top-level modules of the dependencies that miners do not install. Each must travel whole.
+    optional
+        The names of the optional dependencies that miners can install, whether or not they do.
     """
 
     entries: frozenset[_Entry] = frozenset()
     source_modules: frozenset[str] = frozenset()
+    optional: frozenset[str] = frozenset()
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -86,7 +89,8 @@ class Requirements:
             return self
         names = {entry.name for entry in later.entries}
         kept = {one for one in self.entries if one.name not in names}
-        return Requirements(later.entries | kept, self.source_modules | later.source_modules)
+        modules = self.source_modules | later.source_modules
+        return Requirements(later.entries | kept, modules, self.optional | later.optional)
 
 
 class _Resolved(NamedTuple):
@@ -142,13 +146,13 @@ class Packages:
             self._resolved = {}
         found = self._resolved.get(tops)
         if found is None or any(_is_loaded(name) != was for name, was in found.options.items()):
-            found = self._resolved[tops] = self._resolve(tops)
+            found = self._resolved[tops] = self._resolve(tops, _is_loaded)
         return found.requirements
 
-    def possible(self, tops: Iterable[str]) -> Requirements:
-        """Return what `resolve` would if this process had loaded every installed optional dependency."""
+    def assuming(self, tops: Iterable[str], is_loaded: Callable[[str], bool]) -> Requirements:
+        """Return what `resolve` would if this process had loaded exactly the modules that a test accepts."""
         self._folders = self._folders or _folders()
-        return self._resolve(self.modules.union(tops), takes_all=True).requirements
+        return self._resolve(self.modules.union(tops), is_loaded).requirements
 
     # ------------------------------------------------------------ the option
 
@@ -220,14 +224,14 @@ class Packages:
 
     # ------------------------------------------------------------ the walk
 
-    def _resolve(self, tops: frozenset[str], *, takes_all: bool = False) -> _Resolved:
+    def _resolve(self, tops: frozenset[str], is_loaded: Callable[[str], bool]) -> _Resolved:
         origins = {top: self.origin(top) for top in tops}
         roots = {
             one.name: one for top in tops if origins[top] is not Origin.OWN for one in self._providers(top)
         }
         known = {name: self._as_named(one) for name, one in _by_name(self._folders).items()} | roots
         _warn_of_system_names(roots.values())
-        walk = _Walk(known, [*parse_all(roots), *self._with_extras], takes_all=takes_all)
+        walk = _Walk(known, [*parse_all(roots), *self._with_extras], is_loaded)
         reached = [walk.reached(platform) for platform in PLATFORMS]
         if walk.exact:
             reached = [walk.reached(platform) for platform in PLATFORMS]
@@ -243,7 +247,8 @@ class Packages:
                 modules |= one.modules
                 if name in walk.needed and any(map(places, one.modules)):
                     entries.setdefault(name, _Entry(_Rank.FOUND, name + SENT))
-        return _Resolved(Requirements(frozenset(entries.values()), frozenset(modules)), walk.options)
+        requirements = Requirements(frozenset(entries.values()), frozenset(modules), frozenset(walk.optional))
+        return _Resolved(requirements, walk.options)
 
 
 class _Walk:
@@ -258,17 +263,22 @@ class _Walk:
         the miner, which reads them in the index's build.
     options
         The modules of optional dependencies, and whether each is loaded. A loaded one counts as required,
-        because it may change a library's results. With `takes_all`, every installed one counts.
+        because it may change a library's results.
+    optional
+        Their names on the miners' index.
     """
 
-    def __init__(self, known: dict[str, Installed], roots: list[Requirement], *, takes_all: bool) -> None:
-        self._takes_all = takes_all
+    def __init__(
+        self, known: dict[str, Installed], roots: list[Requirement], is_loaded: Callable[[str], bool]
+    ) -> None:
+        self._is_loaded = is_loaded
         self._known = known
         self._roots = roots
         self._root_names = {normalised(root.name) for root in roots}
         self.needed: set[str] = set()
         self.exact: set[str] = set()
         self.options: dict[str, bool] = {}
+        self.optional: set[str] = set()
 
     def reached(self, platform: Platform) -> set[str]:
         """Return the installed distributions that the roots need on a platform."""
@@ -290,9 +300,11 @@ class _Walk:
                 if one.has_label and _is_exact(each) and self._is_ordinary(other):
                     self.exact.add(other.name)
             elif applies(each, _extras_for_users(each), [platform]):
-                loaded = {module: _is_loaded(module) for module in other.modules}
+                loaded = {module: self._is_loaded(module) for module in other.modules}
                 self.options |= loaded
-                if self._takes_all or any(loaded.values()):
+                if other.pin:
+                    self.optional.add(other.pin.partition("==")[0])
+                if any(loaded.values()):
                     found += parse_all([f"{each.name}[{','.join(each.extras)}]"])
         return found
 

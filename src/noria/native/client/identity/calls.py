@@ -30,6 +30,7 @@ from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.functions import PYTHON, name_of
 from noria.native.client.identity.images import bytes_digest, fingerprint_of, name_of_code, value_of
+from noria.native.client.identity.script_imports import opening_imports
 from noria.native.client.identity.writer import code_digest
 from noria.native.client.image import stages
 from noria.native.client.image.build import Builder, Image
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 REMEMBERED_MAX: Final = 256
 PYC_HEADER_BYTES: Final = 16
+CORE_READERS: Final = frozenset({"cpu_count", "process_cpu_count", "sched_getaffinity"})
 
 
 class NativeIdentities:
@@ -48,14 +50,15 @@ class NativeIdentities:
 
     def __init__(self, native: NativeCalls) -> None:
         self.builder = native._builder
-        # A call could use such variables without a miss, and its fingerprint would lack them.
-        self.builder.shares_layers = False
+        self.builder.is_resumed = True
+        self._imports = opening_imports()
         self._env = Fingerprint({ENV: digest_of(native.limits.env)} if native.limits.env else {})
         if native.limits.gpus:
             # Code that falls back to the processor computes other numbers there.
             self._env |= Fingerprint({"the number of GPUs": digest_of(native.limits.gpus)})
         self._options = self._env | seed_of(native.streams)
         self._options |= Fingerprint({"the version of Python": digest_of(PYTHON)})
+        self._cores = Fingerprint({"the number of cores": digest_of(native.limits.cores)})
         self._roots: list[Any] = []
         if self.builder.initializer is not None:
             digest, self._roots = value_of(self.builder.initializer)
@@ -78,11 +81,16 @@ class NativeIdentities:
         key = bytes_digest(image, image.pieces), numbers, frozenset(image.reach.libraries)
         if (found := self._images.get(key)) is None:
             found = fingerprint_of(image, roots) | self._versions(image) | self._options | _bootstrap()
+            if not CORE_READERS.isdisjoint(image.reach.names):
+                found |= self._cores
             _remember(self._images, key, found)
         return found
 
     def _versions(self, image: Image) -> Fingerprint:
-        """Hash the packages. All optional ones count, so that importing one to plot is no change."""
+        """Hash the packages. What the process happens to have imported must not count.
+
+        So all optional ones count by their versions, and by their use only if the script's text decides it.
+        """
         needs = image.needs
         tops = image.reach.libraries | needs.imported.libraries
         tops = tops.union(*(packed.imports for packed in needs.packed.values()))
@@ -90,9 +98,13 @@ class NativeIdentities:
         key = frozenset(tops), needs.requirements
         if (found := self._packages.get(key)) is None:
             lines = set(needs.requirements.packages)
-            if lines:
-                lines.update(self.builder.origins.packages.possible(tops).packages)
             parts = Parts()
+            if lines:
+                packages = self.builder.origins.packages
+                lines.update(packages.assuming(tops, lambda _module: True).packages)
+                certain = packages.assuming(tops, self._imports.__contains__)
+                for name in filter(certain.installs, certain.optional):
+                    parts[f"the use of the optional package {name}"].append(name)
             for line in sorted(lines):
                 parts[f"the package {re.split('[=@]', line)[0]}"].append(line)
             found = parts.fingerprint()

@@ -93,7 +93,7 @@ class Writer:
         if kind is bytes or kind is bytearray:
             return digest_of((kind.__name__, blake3(bytes(value))))
         if kind is set or kind is frozenset:
-            items = list(value) if all(map(_has_fixed_hash, value)) else sorted(value, key=self._sketch)
+            items = list(value) if all(map(has_fixed_hash, value)) else sorted(value, key=self._sketch)
         else:
             items = list(_inside(self._without_addresses(value) if kind is dict else value))
         if not SMALL.issuperset(map(type, items)):
@@ -163,8 +163,8 @@ def _inside(value: Any) -> Iterable[Any]:
     return chain.from_iterable(value.items()) if type(value) is dict else iter(value)
 
 
-def _has_fixed_hash(value: Any) -> bool:
+def has_fixed_hash(value: Any) -> bool:
     """Whether a value has one hash in all processes. A set of such values has an order that code can see."""
     if type(value) in (tuple, frozenset):
-        return all(map(_has_fixed_hash, value))
+        return all(map(has_fixed_hash, value))
     return type(value) in (int, bool, float) and value == value

@@ -126,8 +126,8 @@ class Builder:
             self.initializer = Parcel((setup.initializer, setup.initargs), "the initializer", origins)
         self._replaced = _assigned_by(setup.initializer)
         self._is_seeded = is_seeded
-        self.shares_layers = True
-        """Whether an image may hold variables that only earlier functions have needed."""
+        self.is_resumed = False
+        """If so, calls list their sets, and no image holds variables that only earlier ones needed."""
         self._history: History = ()
         """That of the last image. Equal layers stay loaded in a jail."""
         self._recent: dict[Hashable, _Recent | None] = {}
@@ -313,7 +313,7 @@ class Builder:
 
     def _layers_for(self, variables: frozenset[Variable]) -> History:
         """Divide variables into layers. Functions that share a module get the same, so it stays loaded."""
-        history = self._history if self.shares_layers else ()
+        history = () if self.is_resumed else self._history
         if not variables:
             return ()
         known = frozenset[Variable]().union(*history)

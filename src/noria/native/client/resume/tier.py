@@ -46,9 +46,13 @@ class NativeTier:
         """Label functions and classes by their numbers in the image."""
         return {str(number): one for number, one in enumerate(sent.code if sent else ())}
 
-    def legend(self, _sent: NativeCall | None) -> Legend:
-        """Return an empty legend, because the names suffice."""
-        return Legend({})
+    def legend(self, sent: NativeCall | None) -> Legend:
+        """Return a unit's legend, still without names."""
+        if sent is None:
+            return Legend({})
+        needs = sent.requirements
+        optional = {name: needs.installs(name) for name in sorted(needs.optional)}
+        return Legend({}, sets=sent.sets, optional=optional)
 
     def decode(
         self, _name: str, sent: NativeCall | None, legend: Legend, code: Code, result: VerifiedResult

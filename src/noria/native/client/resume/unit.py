@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar, cast
 
+from noria.client.job.warnings import warn_of_job
 from noria.client.resume.errors import ResumeError, RunChanged
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.record import ResultRecord
@@ -77,6 +78,12 @@ class ResumedUnit:
             raise ResumeError(f"{self._run.folder.path} has lost the order of a result: run the script again")
         if legend == self._record.legend:
             return usual()
+        if legend.is_reordered(self._record.legend):
+            warn_of_job(
+                f"a prepaid call of {self._reader.name} has got a set in another order than it has now: run "
+                "the script again to replace its result",
+                RuntimeWarning,
+            )
         self._record.legend = legend
         decoded = self._reader.decode(legend, result, self._values, is_kept=self._is_kept, is_whole=True)
         return cast("T", decoded.value)
