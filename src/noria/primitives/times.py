@@ -6,6 +6,7 @@ import math
 import re
 import time
 from datetime import timedelta
+from fractions import Fraction
 from typing import Final
 
 DAY_SECONDS: Final = 86_400
@@ -22,8 +23,11 @@ def duration_seconds(value: object) -> float:
     """Read seconds, a `timedelta`, or a text such as ``"3 days"``. Anything else gives NaN."""
     if isinstance(value, timedelta):
         return value.total_seconds()
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) *([a-z]*)", str(value).strip().lower())
-    return float(found[1]) * TIME_UNITS.get(found[2], math.nan) if found else math.nan
+    found = re.fullmatch(r"((?:[0-9]{0,80}\.)?[0-9]{1,80}) *([a-z]*)", str(value).strip().lower())
+    if found is None or found[2] not in TIME_UNITS:
+        return math.nan
+    # In floats, 1.1 hours would be no whole number of seconds.
+    return float(Fraction(found[1]) * TIME_UNITS[found[2]])
 
 
 def format_duration(seconds: float) -> str:

@@ -10,6 +10,7 @@ from noria.cli.oracle.feed_options import Timing, feed_terms
 from noria.cli.shared.quantities import parse_basis_points, parse_seconds, parse_value
 from noria.oracle.terms import FeedTerms
 from noria.primitives.errors import BadArgument
+from noria.primitives.times import duration_seconds
 from tests.cli.command import assert_one_line_error, noria_here
 
 
@@ -53,6 +54,20 @@ def test_any_text_gives_a_number_or_a_refusal(text):
         except BadArgument:
             continue
         assert (number == 0) == (not re.search("[1-9]", text))
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [("90s", 90), (".5h", 1800), ("1.1 h", 3960), ("0.7d", 60_480), (" 2  days\n", 172_800)],
+)
+def test_commands_and_executors_read_a_duration_alike(text, seconds):
+    assert parse_seconds(text, "--every") == duration_seconds(text) == seconds
+
+
+@pytest.mark.parametrize("text", ["10", "1M", "0s", "1.5s", "1.h", "-1s", "1w", "9" * 400 + "s"])
+def test_doubtful_durations_are_refused(text):
+    with pytest.raises(BadArgument, match="--every"):
+        parse_seconds(text, "--every")
 
 
 def test_the_default_terms_stay_because_addresses_depend_on_them():

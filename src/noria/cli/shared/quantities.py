@@ -10,16 +10,11 @@ from typing import Final
 
 from noria.primitives.errors import BadArgument
 from noria.primitives.sizes import BYTE_UNITS, quantity
+from noria.primitives.times import duration_seconds
 from noria.primitives.types import FUEL_MAX
 
 _DECIMAL: Final = r"[0-9]{1,80}(?:\.[0-9]{1,80})?|\.[0-9]{1,80}"
 _GROUPED: Final = r"[1-9][0-9]{0,2}(?:(?:,[0-9]{3}){1,26}\.[0-9]{1,80}|(?:,[0-9]{3}){2,26})"
-_SECONDS: Final = {
-    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
-    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
-    **dict.fromkeys(("h", "hour", "hours"), 3600),
-    **dict.fromkeys(("d", "day", "days"), 86_400),
-}
 
 
 def parse_value(text: str, decimals: int) -> int:
@@ -39,9 +34,10 @@ def parse_value(text: str, decimals: int) -> int:
 
 def parse_seconds(text: str, option: str) -> int:
     """Return a duration such as ``90s`` or ``1.5 h`` in seconds."""
-    match = re.fullmatch(rf"({_DECIMAL}) ?([a-z]+)", text.strip())
-    seconds = Fraction(match[1]) * _SECONDS.get(match[2], 0) if match else Fraction()
-    if seconds < 1 or seconds.denominator != 1:
+    seconds = duration_seconds(text)
+    # A bare number has several readings, and so has 1M.
+    has_plain_unit = text.islower()
+    if not (has_plain_unit and seconds >= 1 and seconds.is_integer()):
         raise BadArgument(
             f"{option}: {text[:40]!r} is not a duration in whole seconds, like 10s, 5min, 2h or 1d"
         )
