@@ -222,6 +222,30 @@ def test_a_lookup_is_found_however_the_code_names_it(define, shape):
     assert "'data" in told(lambda: pretend(ExecutorFiles(), define("", shape), 1))[0]
 
 
+CLOSURE = "def make(name):\n def work(number):\n{deeper}\n return work\nwork = make('state.pt')"
+UNSURE = "os.path.exists(os.environ.get('FLAG', ''))\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "warns"),
+    [
+        (UNSURE + "Path(name).write_text('x')\nprint(name)", False),
+        (UNSURE + "open('new', 'w').close()\nos.replace('new', name)", False),
+        ("Path('new').write_text('x')\nPath('new').rename(name)\nreturn Path(name).exists()", False),
+        ("with contextlib.suppress(OSError):\n os.open(name, os.O_WRONLY | os.O_CREAT)", False),
+        ("if not Path(name).exists():\n Path('new').replace(name)", True),
+        ("def has(path): return os.path.exists(path)\nif not has(name):\n open(name, 'w')", True),
+        ("any(map(os.path.exists, [name])) or os.path.exists(number.x) or open(name, 'w')", True),
+        (UNSURE + "shutil.copy(name, 'copy')", True),
+        (UNSURE + "open(name).read()\nopen(name, 'w')", True),
+        ("open(name, 'a')", True),
+    ],
+)
+def test_a_name_that_is_only_written_gets_no_warning(define, body, warns):
+    Path("state.pt").touch()
+    assert len(told(lambda: pretend(ExecutorFiles(), define(body, CLOSURE), 1))) == warns
+
+
 def test_a_file_beside_a_module_is_missed_unless_its_package_travels(define, tmp_path):
     work = define("return (Path(__file__).parent / 'table.csv').exists()")
     (tmp_path / "code" / "table.csv").touch()

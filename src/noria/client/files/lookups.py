@@ -7,6 +7,7 @@ is scratch space, and a path may get another parent.
 from __future__ import annotations
 
 import glob
+import posixpath
 import re
 import threading
 import warnings
@@ -226,8 +227,10 @@ def patterns_of(sought: Sought, texts: Iterable[str]) -> list[str]:
     """Return the patterns that code looks for. Any of the `texts` may be a path that it was unsure of."""
     if not sought.is_unsure:
         return sought.patterns
+    written = sought.only_written
+    unexplained = (one for one in texts if posixpath.normpath(one) not in written)
     # A bare pattern usually belongs to another folder than the current one.
-    guesses = (one if "/" in one and not one.startswith("*") else glob.escape(one) for one in texts)
+    guesses = (one if "/" in one and not one.startswith("*") else glob.escape(one) for one in unexplained)
     return [*sought.patterns, *guesses]
 
 

@@ -36,6 +36,8 @@ UNCHANGED: Final = frozenset(
 FOLDERS: Final = {"cwd": ".", "getcwd": ".", "home": "~"}
 PARTS: Final = {"parent": "parent", "dirname": "parent", "name": "name", "basename": "name", "stem": "stem"}
 RENAMERS: Final = frozenset({"with_suffix", "with_name", "with_stem"})
+FORMERS: Final = frozenset({*JOINERS, *UNCHANGED, *PARTS, *RENAMERS})
+"""Functions that only form a path, so that `Scope` follows it through them."""
 MODULES: Final = frozenset({"os", "path", "osp", "op", "posixpath", "glob", "pathlib", "Path"})
 """The usual names of modules whose functions take a path, for code that imports them itself."""
 FIELD: Final = re.compile(r"\{[^{}]*\}|%(?:\(\w+\))?[-+0#]?\d*(?:\.\d+)?[sdifgr]")
@@ -116,7 +118,7 @@ class Scope:
             case ast.withitem(value, ast.expr() as name):
                 self._assign(name, value)
             case ast.For(name, value) | ast.comprehension(name, value):
-                self._assign(name, _item_of(value))
+                self._assign(name, item_of(value))
             case ast.arg(parameter) if parameter not in self._given:
                 self._assigned.setdefault(parameter, []).append(ast.Constant(ANY))
             case ast.AugAssign(ast.Name(variable)):
@@ -127,7 +129,7 @@ class Scope:
             self._assigned.setdefault(target.id, []).append(value)
         elif isinstance(target, ast.Tuple | ast.List):
             for each in target.elts:
-                self._assign(each, _item_of(value))
+                self._assign(each, item_of(value))
 
     def _variable(self, name: str) -> Values:
         if name not in self._given and name not in self._assigned:
@@ -224,7 +226,8 @@ def _combined(combine: Callable[[tuple[str, ...]], str], parts: Iterable[list[st
     return [combine(each)[:1024] for each in islice(product(*parts), ITEMS_MAX)]
 
 
-def _item_of(node: ast.expr) -> ast.expr:
+def item_of(node: ast.expr) -> ast.expr:
+    """Return an expression for any item of a container."""
     return ast.Subscript(node, ast.Constant(ANY))
 
 

@@ -18,7 +18,7 @@ from functools import lru_cache, partial
 from types import FunctionType, MethodType
 from typing import Any, Final, TypeAlias
 
-from noria.client.files.path_values import ANY, Scope, Values, last_name
+from noria.client.files.path_values import ANY, FORMERS, Scope, Values, item_of, last_name
 from noria.client.files.survey import closure, is_own, uses
 from noria.primitives.syntax import parse_quietly
 
@@ -29,6 +29,8 @@ LOOKUPS: Final = PROBES | {"glob", "iglob", "rglob", "walk", "listdir", "scandir
 READER: Final = re.compile(r"open|load|^read|^imread|^l?stat$|^getsize$|from_?(file|txt)|^connect$")
 WRITER: Final = re.compile(r"^write_|^imwrite|save|^to_|^tofile$|^dump$|^copy|^move$|FileHandler")
 APPENDERS: Final = frozenset({"FileHandler", "RotatingFileHandler", "basicConfig"})
+RENAMES: Final = frozenset({"rename", "replace"})
+COPIER: Final = re.compile(r"^copy|^move$")
 FORGIVING: Final = frozenset({"read", "connect"})
 """`ConfigParser.read` and `sqlite3.connect` raise no error for a missing file."""
 ERRORS: Final = frozenset({"FileNotFoundError", "OSError", "IOError", "Exception", "BaseException"})
@@ -50,6 +52,8 @@ class Sought:
         Whether it looks for a path whose beginning is unknown.
     written, read
         The paths that it writes and reads.
+    passed
+        The paths that it hands to code that may do anything with them.
     size
         The number of syntax nodes that were read.
     """
@@ -60,12 +64,18 @@ class Sought:
         self.is_unsure = False
         self.written: set[str] = set()
         self.read: set[str] = set()
+        self.passed: set[str] = set()
         self.size = 0
         self._has_data = has_data
         self._surveyed: Sequence[FunctionType] = ()
         self._entered: list[FunctionType] = []
         self._results: dict[tuple[Scope, ast.Call], Values | None] = {}
         self._is_guarded = False
+
+    @property
+    def only_written(self) -> set[str]:
+        """The paths that it writes, and uses in no other way."""
+        return self.written - self.read - self.passed
 
     def add_call(
         self,
@@ -157,13 +167,21 @@ class Sought:
 
     def _visit_call(self, call: ast.Call, scope: Scope) -> None:
         name = last_name(call.func)
+        operands = scope.operands(call)
         if name in PROBES:
-            self._seek(path for operand in scope.operands(call)[:1] for path in scope.paths(operand))
+            self._seek(path for operand in operands[:1] for path in scope.paths(operand))
         elif name in LOOKUPS:
             for pattern in scope.listed(call):
                 self._add(pattern)
+        elif name in RENAMES and len(operands) == 2:  # A text's `replace` has three.
+            self.passed.update(_normal_paths(operands[:1], scope) - self.written)
+            self.written.update(_normal_paths(operands[1:], scope))
         elif READER.search(name) or WRITER.search(name) or name in APPENDERS:
+            if COPIER.search(name):
+                self.passed.update(_normal_paths(operands[:1], scope) - self.written)
             self._visit_access(name, call, scope)
+        elif name not in FORMERS and name != "print":
+            self.passed.update(_normal_paths([*operands, *(one.value for one in call.keywords)], scope))
 
     def _visit_access(self, name: str, call: ast.Call, scope: Scope) -> None:
         """Note a call that may read or write a file."""
@@ -173,7 +191,7 @@ class Sought:
         paths = [text for text in texts if text.strip(ANY) and text not in (mode, "r", "rb", "rt")]
         if mode.startswith("a"):
             self._seek(paths)
-        if mode or WRITER.search(name):
+        if mode or WRITER.search(name) or _has_writing_flags(call):
             self.written.update(map(posixpath.normpath, paths))
             return
         self.read.update(map(posixpath.normpath, paths))
@@ -202,6 +220,19 @@ def may_use_files(names: Iterable[str]) -> bool:
     return any(
         name in LOOKUPS or name in APPENDERS or READER.search(name) or WRITER.search(name) for name in names
     )
+
+
+def _normal_paths(nodes: Iterable[ast.expr], scope: Scope) -> set[str]:
+    """Return the paths that these expressions may form, or hold in a list."""
+    wholes = [node.value if isinstance(node, ast.Starred) else node for node in nodes]
+    forms = [*wholes, *map(item_of, wholes)]
+    return {posixpath.normpath(path) for node in forms for path in scope.paths(node) if path.strip(ANY)}
+
+
+def _has_writing_flags(call: ast.Call) -> bool:
+    """Return whether a call such as `os.open` creates a file only to write it."""
+    flags = {last_name(node) for node in ast.walk(call) if isinstance(node, ast.expr)}
+    return {"O_WRONLY", "O_CREAT"} <= flags and "O_APPEND" not in flags
 
 
 def _bound(function: FunctionType, positional: list[Values], named: dict[str, Values]) -> dict[str, Values]:
