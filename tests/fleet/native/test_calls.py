@@ -1,8 +1,11 @@
 """Native calls on agents, in real jails."""
 
 import asyncio
+import os
 import random
-from contextlib import closing
+import signal
+from contextlib import closing, suppress
+from pathlib import Path
 
 import pytest
 
@@ -123,6 +126,40 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
     await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))
     await first.stop()
     assert await returned(run) == (b"second", {})
+
+
+def children_of(process):
+    found = []
+    for status in Path("/proc").glob("[0-9]*/status"):
+        with suppress(OSError):
+            if b"\nPPid:\t%d\n" % process in status.read_bytes():
+                found.append(int(status.parent.name))
+    return found
+
+
+async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(world, monkeypatch):
+    monkeypatch.setattr(runner, "HOLD_SECONDS", 0)
+    await world.add_agent()
+    script = "trap 'echo partial; exit 0' TERM; echo begun >&2; sleep 100 & wait"
+    run = world.start(script)
+    await until(run.log)
+    await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))
+    workers = [each for bubblewrap in children_of(os.getpid()) for each in children_of(bubblewrap)]
+    ((worker, call),) = [
+        (worker, call)
+        for worker in workers
+        for call in children_of(worker)
+        if script.encode() in Path(f"/proc/{call}/cmdline").read_bytes()
+    ]
+    os.kill(worker, signal.SIGTERM)
+    os.kill(call, signal.SIGTERM)
+    assert await returned(run) == (b"second", {})
+
+
+async def test_a_call_cannot_make_itself_free_with_a_sigterm(world):
+    await world.add_agent()
+    run = world.start("trap 'echo caught; exit 0' TERM; kill 1 $$; echo blocked")
+    assert await returned(run) == (b"caught\n", {})
 
 
 async def test_more_files_than_the_miner_keeps_fail_the_call_and_drop_no_agent(world, monkeypatch):

@@ -55,6 +55,7 @@ CACHES = re.compile(r"^\.|^tmp[a-z\d]\w{7}\b|cache|[-_]noria$|\.lock$|^(joblib_|
 """The names of what libraries leave in scratch space. The jail's user is ``noria``."""
 _GAP = b"\n[...]\n"
 _SET_DUMPABLE = 4
+_SI_USER = 0
 
 
 def clip(log: bytes) -> bytes:
@@ -250,6 +251,15 @@ def wind_up(earlier: Collection[threading.Thread]) -> bool:
     return True
 
 
+def take_outer_sigterm() -> bool:
+    """Return whether a process outside the jail has sent the worker SIGTERM since the last time.
+
+    Such a sender has no number here, and no call can forge a signal with the code of `kill`.
+    """
+    found = signal.sigtimedwait([signal.SIGTERM], 0)
+    return found is not None and found.si_code == _SI_USER and found.si_pid == 0
+
+
 def cpu_count() -> int:
     """Return the call's cores, as `os.cpu_count` does from Python 3.13 on."""
     count = os.environ.get("PYTHON_CPU_COUNT", "")
@@ -312,6 +322,8 @@ class Worker:
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+        # The kernel discards a signal to a jail's first process, unless that blocks or handles it.
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
     def serve(self) -> NoReturn:
         """Run calls until the node closes its socket."""
@@ -321,6 +333,7 @@ class Worker:
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
                 self.halt(may_keep_runner=False, has_succeeded=False)
+            take_outer_sigterm()  # One that came between two calls has ended neither.
             send(self.node, STARTED)
             if self.child:
                 os.kill(self.child, signal.SIGCONT)
@@ -329,6 +342,9 @@ class Worker:
             if not order["command"]:
                 self.pass_payload(order["length"])
             code = self.follow()
+            if take_outer_sigterm():
+                # The call has probably got it too, and may have answered with an early success.
+                sys.exit("it got SIGTERM from outside")
             code = SUCCEEDED if order["command"] and code == 0 else code
             results = (path for path in new_files(self.lost) if path != order["checkpoint"])
             paths = sorted(islice(results, FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped)
@@ -392,6 +408,7 @@ class Worker:
             os.dup2(log, 2)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
             os.environ.update(env)
             if command:
                 signal.signal(signal.SIGPIPE, signal.SIG_DFL)
