@@ -162,6 +162,7 @@ class Assignment:
         self._unrevealed = 0
         self._paid_seconds = 0.0
         self._inline_bytes = 0
+        self._ordered_fuel = 0
         self._unacknowledged_bytes = 0
         self._poll = LongPoll()
 
@@ -242,6 +243,7 @@ class Assignment:
             folder.add_unit()
         self.units[number] = entry
         self._inline_bytes += entry.inline_bytes
+        self._ordered_fuel += entry.fuel_limit
         entry.native = native
         if native is not None and native.is_known:
             self._queue.appendleft(entry)  # It needs no cores, so it waits for no other call.
@@ -282,9 +284,7 @@ class Assignment:
                 number, "unpaid", f"{len(self._held)} results need a voucher for {self.needed} wei"
             )
         if self.is_native:
-            reserved = sum(each.fuel_limit for each in self.units.values()) + min(
-                unit.fuel_limit, NATIVE_FUEL_MAX
-            )
+            reserved = self._ordered_fuel + min(unit.fuel_limit, NATIVE_FUEL_MAX)
             if self.record.fuel + reserved > NATIVE_TOTAL_FUEL_MAX:
                 return Refused(
                     number, "full" if self.units else "closing", "the assignment has too much fuel"
@@ -484,6 +484,7 @@ class Assignment:
             self._discard_output(unit.finished)
         if (shortened := self.streams.shorten(unit)) is not None:
             self.units[unit.number] = shortened
+            self._ordered_fuel -= unit.fuel_limit - shortened.fuel_limit
             return
         self._remove(unit)
         self.failures[unit.number] = Failure(unit.number, reason, message[:REASON_CHARACTERS_MAX])
@@ -492,6 +493,7 @@ class Assignment:
     def _remove(self, unit: OrderedUnit) -> None:
         del self.units[unit.number]
         self._inline_bytes -= unit.inline_bytes
+        self._ordered_fuel -= unit.fuel_limit
         if unit.folder is not None:
             unit.folder.remove_unit()
 

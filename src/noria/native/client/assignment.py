@@ -105,6 +105,11 @@ class NativeAssignment:
         self._spool_folder = spool_folder
         self._on_change = on_change
         self.attempts: dict[int, Attempt] = {}
+        self._unsent: deque[tuple[Attempt, int]] = deque()
+        """The next attempts to order, each with the fuel of the pending attempts up to itself.
+
+        It is cleared when a pending attempt ends or must be sent again.
+        """
         self.has_files = asyncio.Event()
         self.uploaded: set[bytes] = set()
         self.folder: FolderId | None = None
@@ -253,6 +258,7 @@ class NativeAssignment:
         """Withdraw an attempt. It is free unless the miner has released its result."""
         attempt.unit.attempts.remove(attempt)
         attempt.is_cancelled = True
+        self._unsent.clear()
         if attempt.result is not None:
             self._writer.keep(dataclasses.replace(attempt.result, is_counted=False))
         if attempt.result is not None or not attempt.is_sent:
@@ -347,6 +353,7 @@ class NativeAssignment:
 
     def _order_again(self, attempt: Attempt, problem: str) -> None:
         attempt.is_sent = attempt.is_accepted = attempt.is_released = False
+        self._unsent.clear()
         attempt.ran_seconds = 0.0
         attempt.repeats += bool(problem)
         if attempt.repeats > REPEATS_MAX:
@@ -359,12 +366,21 @@ class NativeAssignment:
         """Return the oldest attempt that has not been sent, if the cap covers it and all older ones."""
         if self._clock() < self._retry_at:
             return None
+        while self._unsent and self._unsent[0][0].is_sent:
+            self._unsent.popleft()
+        if not self._unsent:
+            self._list_unsent()
+        if not self._unsent:
+            return None
+        attempt, fuel = self._unsent[0]
+        return attempt if self.budget.received + fuel * self.budget.price <= self.budget.cap else None
+
+    def _list_unsent(self) -> None:
         fuel = 0
         for attempt in self.pending:
             fuel += attempt.unit.work.fuel_limit
             if not attempt.is_sent:
-                return attempt if self.budget.received + fuel * self.budget.price <= self.budget.cap else None
-        return None
+                self._unsent.append((attempt, fuel))
 
     def begin_order(self, attempt: Attempt) -> Allow | None:
         """Record that an order leaves, and return the voucher that goes with it."""
@@ -382,6 +398,7 @@ class NativeAssignment:
     def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:
         """Apply the miner's refusal of an order or an upload."""
         attempt.is_sent = False
+        self._unsent.clear()
         if attempt.is_cancelled:
             self.attempts.pop(attempt.number, None)
         elif reason in (NO_ROOM, "busy", "full", "unpaid"):
@@ -550,6 +567,7 @@ class NativeAssignment:
             folder=work.folder_id,
             files=files,
         )
+        self._unsent.clear()
         if attempt.is_cancelled:
             # An earlier voucher has released it. The job uses it if it can, so that it pays no other.
             for other in [each for each in unit.attempts if each.assignment is self]:
