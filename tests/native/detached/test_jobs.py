@@ -3,6 +3,7 @@
 import itertools
 import math
 import shutil
+import sys
 from concurrent.futures import CancelledError
 from contextlib import closing
 from types import SimpleNamespace
@@ -10,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria.client.job import recovery
+from noria.client.stored_jobs.store import failure_values
 from noria.market.miner import assignment as miners_assignment
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
@@ -20,9 +22,11 @@ from noria.market.requester.lifecycle import job as lifecycle
 from noria.native.client import assignment
 from noria.native.client.detached import hiring, job
 from noria.native.client.detached.book import OrderBook, OrderBookError
+from noria.native.machine import Ended
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from tests.contracts.market import REQUESTER, key_of
 from tests.market.lifecycle.world import ACCOUNT, Native, a_world
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
@@ -59,6 +63,58 @@ async def test_calls_are_dealt_by_cores_within_an_exact_budget_and_run_alone(gro
     assert [each.cost for each in results.values()] == [COST] * 9
     assert (await group.state(), group.budgets, len(journal.jobs())) == ("CLOSING", [9 * LIMIT], 1)
     assert (await group.charged(), group.warnings) == (9, [])
+
+
+def count_lines(monkeypatch, kind, name):
+    """Return a list that gets the result of each call of a method, and the number of lines that it ran."""
+    method = getattr(kind, name)
+    calls = []
+
+    def counted(*arguments, **options):
+        lines = itertools.count()
+
+        def trace(*_):
+            next(lines)
+            return trace
+
+        earlier = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            result = method(*arguments, **options)
+        finally:
+            sys.settrace(earlier)
+        calls.append((result, next(lines)))
+        return result
+
+    monkeypatch.setattr(kind, name, counted)
+    return calls
+
+
+async def test_an_order_takes_no_more_work_in_a_long_queue(group, monkeypatch):
+    chosen = count_lines(monkeypatch, assignment.NativeAssignment, "next_order")
+    taken = count_lines(monkeypatch, miners_assignment.Assignment, "order")
+    await group.start(1)
+    await group.detach(range(64), budget=64 * LIMIT)
+    assert sum(lines for attempt, lines in chosen if attempt) < 64 * 64
+    accepted = [lines for refusal, lines in taken if refusal is None]
+    assert accepted[-1] - accepted[0] < 32
+
+
+async def test_a_retry_takes_a_collected_attempt_out_of_the_failures(group):
+    def failed():
+        journal = group.world.journal
+        return failure_values(journal, journal.jobs()[0], print)["done_but_failed"]
+
+    await group.start(1)
+    await group.detach(range(2))
+    group.machines[0].runs[0].settle(Ended(Status.FAILED, b"exit code 1", b"", 10))
+    async with group.client([0]) as client:
+        await client.ended()
+    assert failed() == 1
+    async with group.client() as later:
+        later.submit([2], retry_of=client.results[0].replicas[0].receipt)
+        await later.can_leave()
+    assert failed() == 0
 
 
 async def test_a_restarted_miner_gets_its_lost_calls_and_files_without_the_script(group, tmp_path):

@@ -142,7 +142,7 @@ class Client:
             miner: MinerOffer(PRICE, answers[miner]) for miner in miners if miner not in problems
         }, problems
 
-    def submit(self, names, payload=b"code" * 500, folder=None):
+    def submit(self, names, payload=b"code" * 500, **fields):
         for name in names:
             call = Call(1, GIB, 1, b"%d" % name, ("true",), is_resumable=True)
             self.units[name] = WorkUnit(
@@ -151,7 +151,7 @@ class Client:
                 call.fuel_limit,
                 on_result=lambda result, name=name: self.results.update({name: result}),
                 on_error=lambda error, name=name: self.errors.update({name: error}),
-                folder=folder,
+                **fields,
             )
             self.runner.add(self.units[name])
 

@@ -4,13 +4,16 @@ import importlib
 import math
 import random
 import time
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from noria import BudgetSpent, Executor, NativeExecutor, NoMachine, OutOfFuel
+from noria.client.stored_jobs.store import failure_values
 from noria.client.wallet import open_wallet
+from noria.market.requester.journal import JobJournal
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client import attempts
 from noria.node.config_sources import load_config
@@ -75,6 +78,25 @@ def test_calls_of_all_sizes_share_a_job_whose_budget_ends_the_retries(miners):
     assert (
         large.cost < large.cost + failing.cost == int(executor.stats().spent) <= int(executor.stats().budget)
     )
+
+
+def test_the_journal_counts_only_the_last_attempt_as_a_failure(miners):
+    def work(name, failures):
+        state = Path("state").read_text() if Path("state").exists() else ""
+        Path("new").write_text(state + "x")
+        Path("new").replace("state")
+        if len(state) < failures:
+            raise ValueError(f"{name} {len(state)}")
+
+    options = {"memory": "256 MiB", "time_limit": 60, "retries": 1, "checkpoint": "state"}
+    with NativeExecutor("10 NOR", miners=miners, **options) as executor:
+        futures = [executor.submit(work, "lucky", 1), executor.submit(work, "hopeless", 2)]
+    assert (futures[0].result(), [each.attempts for each in futures]) == (None, [2, 2])
+    with closing(JobJournal()) as journal:
+        values = failure_values(journal, journal.jobs()[0], print)
+    assert values["done_but_failed"] == 1
+    assert values["first_failure"].startswith("ValueError: hopeless 1 (")
+    assert "lucky" not in values["first_failure"]
 
 
 def test_a_view_of_a_verified_job_has_its_own_fuel_limit(miners):

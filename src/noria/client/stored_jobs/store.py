@@ -210,8 +210,7 @@ def failure_values(journal: JobJournal, job: StoredJob, warn: Callable[[str], No
         warn(f"the failures of job {job.number} are not shown: {error}")
         failures = []
     text = ""
-    if failures:
-        first = failures[0]
+    if first := next((each for each in failures if each.units), None):
         where = "; ".join(filter(None, (first.label, first.place)))
         text = one_line(": ".join(filter(None, (first.kind, first.message))) + (where and f" ({where})"))
     return {"done_but_failed": sum(each.units for each in failures), "first_failure": text}

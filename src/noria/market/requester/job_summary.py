@@ -35,6 +35,12 @@ class Failure(msgspec.Struct):
     label: str = ""
     units: int = 0
 
+    def begin_with(self, label: str, traceback: bytes) -> None:
+        """Take the texts of another unit, because the first one was retried."""
+        _, found, message = traceback.decode(errors="replace").rpartition(f"{self.kind}: ")
+        self.message = message.strip()[:TEXT_MAX] if found else ""
+        self.label = label
+
 
 class JobSummary(msgspec.Struct):
     """Counts results in steps of time from the job's start. Steps double as the job goes on.
@@ -48,7 +54,7 @@ class JobSummary(msgspec.Struct):
     lanes
         The miners, by assignment. A unit counts for each miner that ran it.
     failures
-        The groups, in the order in which they appeared.
+        The groups, in the order in which they appeared. One whose units were all retried is empty.
     """
 
     step_seconds: float = 0.25
@@ -95,6 +101,8 @@ class JobSummary(msgspec.Struct):
         if (new.kind, new.place) in known:
             index = known.index((new.kind, new.place))
         elif (index := min(len(known), FAILURES_MAX)) == len(known):
-            self.failures.append(new if index < FAILURES_MAX else Failure(OTHERS, "", "", result.label))
+            self.failures.append(new)
+        if not self.failures[index].units:
+            self.failures[index] = new if index < FAILURES_MAX else Failure(OTHERS, "", "", result.label)
         self.failures[index].units += 1
         return index

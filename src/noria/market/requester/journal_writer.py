@@ -79,6 +79,7 @@ class JournalWriter:
         self._receipts: deque[tuple[SignedReceipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._exceptions: deque[tuple[Receipt, bytes]] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._results: deque[NotedResult] = deque(maxlen=RECEIPTS_WAITING_MAX)
+        self._retried: deque[Receipt] = deque(maxlen=RECEIPTS_WAITING_MAX)
         self._summary = JobSummary()
         self._kept = 0
         self._series: dict[tuple[int, int, Address], int] = {}
@@ -154,6 +155,18 @@ class JournalWriter:
         self._kept += 1
         self._results.append(noted(result, self._kept, failure, self._series_of))
 
+    def note_retry(self, receipt: Receipt | None) -> None:
+        """Take an attempt out of the failures with the next write, if this job has kept its receipt."""
+        if self._journal is not None and receipt is not None:
+            self._retried.append(receipt)
+
+    def _write_retries(self, journal: JobJournal, row: int) -> None:
+        own = [each for each in self._retried if (each.job, each.k, each.miner) in self._series]
+        if own:
+            with closing(UnitListing(journal, row)) as listing:
+                self._summary = listing.note_retries(own, self._series_of, self._summary)
+        self._retried.clear()
+
     def _series_of(self, receipt: Receipt) -> int:
         """Return the number under which the journal keeps the receipts of an assignment."""
         key = (receipt.job, receipt.k, receipt.miner)
@@ -187,6 +200,7 @@ class JournalWriter:
                     listing.note_results(self._results, self._summary)
                 self._exceptions.clear()
                 self._results.clear()
+            self._write_retries(self._journal, self.row)
             self._write_evidence()
             if self._receipts:
                 self._journal.add_receipts(self.row, self._receipts, self._series_of)

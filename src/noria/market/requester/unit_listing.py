@@ -9,6 +9,7 @@ import os
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -44,11 +45,16 @@ create table if not exists summaries (job integer primary key, summary blob not 
 """
 GROUP_RANKS: Final = 1 << 40
 """The results of the summary's failure `n` have ranks above `n` times this. All other results follow."""
+_OTHER_RANKS: Final = (FAILURES_MAX + 1) * GROUP_RANKS
 _COLUMNS: Final = (
     "k, receipt, price, milliseconds, length(log), length(traceback),"
     " (select path from outputs where job = receipts.job and unit = receipts.unit)"
 )
 _JOINED: Final = "left join exceptions using (job, k, position)"
+_FIRST: Final = (
+    f"select label, coalesce(traceback, x'') from results {_JOINED}"
+    f" where job = ?1 and rank between ?2 and ?2 + {GROUP_RANKS - 1} order by rank limit 1"
+)
 _GROUPS: Final = (
     f"receipts indexed by failed_receipts {_JOINED} where {_FAILED}",
     f"exceptions cross join receipts using (job, k, position) where not ({_FAILED})",
@@ -89,7 +95,7 @@ def noted(
     """Return the row for the `number`-th result of a job. `failure` is its index in the summary."""
     receipts = [signed.receipt for signed in result.replicas]
     k, position = (series_of(receipts[0]), receipts[0].index) if receipts else (None, None)
-    rank = (FAILURES_MAX + 1 if failure is None else failure) * GROUP_RANKS + number
+    rank = (_OTHER_RANKS if failure is None else failure * GROUP_RANKS) + number
     miners = b"".join(receipt.miner for receipt in receipts)
     return NotedResult(rank, k, position, result.label, miners, str(result.cost), result.is_counted)
 
@@ -205,10 +211,33 @@ class UnitListing:
     def note_results(self, results: Iterable[NotedResult], summary: JobSummary) -> None:
         """Record results, and the summary that includes them."""
         rows = [(self._job, *each) for each in results]
-        encoded = msgspec.msgpack.encode(summary)
         with self._opened() as database, transaction(database):
             database.executemany("insert or replace into results values (?, ?, ?, ?, ?, ?, ?, ?)", rows)
-            database.execute("insert or replace into summaries values (?, ?)", (self._job, encoded))
+            self._save_summary(database, summary)
+
+    def note_retries(
+        self, receipts: Iterable[Receipt], series_of: Callable[[Receipt], int], summary: JobSummary
+    ) -> JobSummary:
+        """Move the results with these first receipts out of the failures, and return the new summary."""
+        retried = {(series_of(receipt), receipt.index) for receipt in receipts}
+        summary = deepcopy(summary)
+        failed = "select rank, k, position from results where job = ? and rank < ?"
+        move = "update results set rank = ?, is_counted = 0 where job = ? and rank = ?"
+        with self._opened() as database, transaction(database):
+            rows = database.execute(failed, (self._job, _OTHER_RANKS)).fetchall()
+            ranks = [rank for rank, k, position in rows if (k, position) in retried]
+            for rank in ranks:
+                database.execute(move, (_OTHER_RANKS + rank % GROUP_RANKS, self._job, rank))
+                summary.failures[rank // GROUP_RANKS].units -= 1
+            for index in {rank // GROUP_RANKS for rank in ranks}:
+                if first := database.execute(_FIRST, (self._job, index * GROUP_RANKS)).fetchone():
+                    summary.failures[index].begin_with(*first)
+            self._save_summary(database, summary)
+        return summary
+
+    def _save_summary(self, database: sqlite3.Connection, summary: JobSummary) -> None:
+        encoded = msgspec.msgpack.encode(summary)
+        database.execute("insert or replace into summaries values (?, ?)", (self._job, encoded))
 
     def _units(self, condition: str, *values: int) -> list[ListedUnit]:
         rows = self._rows(f"select {_COLUMNS} from {condition}", self._job, *values)

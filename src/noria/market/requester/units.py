@@ -14,6 +14,7 @@ from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder, FolderId, folder_program
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
+from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome
 
 BLOB_FROM_BYTES: Final = 1024
@@ -99,6 +100,8 @@ class WorkUnit:
         Returns the last part of a sealed input, which depends on the fuel limit; None for an ordinary unit.
     label
         Tells the user which call or line this is. No miner gets it.
+    retry_of
+        The first receipt of the failed attempt that the unit repeats, which then counts as no failure.
     folder
         The files that the unit sees; None for the read-only sandbox. If one of them can no longer be read,
         the unit fails with `ChunkUnavailable`.
@@ -134,6 +137,7 @@ class WorkUnit:
     is_next: bool = False
     closing: Callable[[int], Part] | None = None
     label: str = ""
+    retry_of: Receipt | None = None
     folder: FolderSource | None = None
     offset: int = 0
     """The amount by which all limits are lowered to give the unit its own random numbers."""

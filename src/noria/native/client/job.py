@@ -183,6 +183,7 @@ class NativeJob:
         """Schedule a unit whose first part is its header."""
         unit = self._units[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
         self._counts.units += 1
+        self.lifecycle.writer.note_retry(work.retry_of)
         (self._urgent if work.is_next or work.unit_id in self._kept else self._waiting)[unit] = None
         if self.lifecycle.ended.is_set():
             self._fail(unit, JobClosed(self.lifecycle.end_reason))

@@ -259,6 +259,7 @@ def _summary(found: JobSummary) -> dict[str, Any]:
     failures = [
         msgspec.structs.asdict(each) | {"after": index * GROUP_RANKS}
         for index, each in enumerate(found.failures)
+        if each.units
     ]
     return {
         "step_seconds": found.step_seconds,

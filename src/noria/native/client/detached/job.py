@@ -194,6 +194,7 @@ class DetachedJob:
         """Order a waiter's call, unless it has an open order."""
         self._take_up(nonce)
         work = self._waiters.units[nonce]
+        self.lifecycle.writer.note_retry(work.retry_of)
         if (unit := self._units.get(nonce)) is None:
             unit = NativeUnit(work, split_input(work.parts[0].data)[0])
             self._units[nonce] = unit

@@ -22,7 +22,7 @@ from noria.work.files.source import FolderSource
 from noria.work.guest.container import parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.results.decode import has_exited, has_raised
-from noria.work.units.receipts import Status
+from noria.work.units.receipts import Receipt, Status
 
 if TYPE_CHECKING:
     from noria.native.client.future import NativeFuture
@@ -38,7 +38,7 @@ class AttemptSeries:
     ----------
     call, payload, folder
         The header, the rest of the input, and the user's files.
-    kind, label, is_next
+    kind, label, is_next, retry_of
         See `WorkUnit`.
     is_stuck
         Whether the last attempt has reached its time limit without a new checkpoint.
@@ -53,6 +53,7 @@ class AttemptSeries:
     kind: Hashable
     label: str
     is_next: bool = False
+    retry_of: Receipt | None = None
     is_stuck: bool = False
 
     def order(self, future: NativeFuture[Any], *, is_bounded: bool = True) -> None:
@@ -79,6 +80,7 @@ class AttemptSeries:
             kind=self.kind,
             is_next=self.is_next or future.attempts > 0,
             label=self.label,
+            retry_of=self.retry_of,
             folder=self._files(),
         )
 
@@ -100,6 +102,7 @@ class AttemptSeries:
         self.is_stuck = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
         is_due = self.record.retried < self.retries and not self.is_stuck and _may_pass(result)
         self.record.note_failure(checkpoint, result.log, is_final=not is_due)
+        self.retry_of = result.replicas[0].receipt if result.replicas else None
         return is_due
 
     def _new_checkpoint(self, result: NativeResult) -> FolderSource | None:
