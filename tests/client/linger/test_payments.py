@@ -2,8 +2,10 @@
 
 # ruff: noqa: F401, F811
 import asyncio
+import itertools
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -16,6 +18,7 @@ from noria.client.wallet import Wallet, WalletError
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import NotFunded
 from noria.market.requester.lifecycle import unlocking
+from noria.portal.relayer.account import RelayerAccount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.client.linger.test_adoption import latest, modules, patience, pool, running, world
@@ -84,6 +87,24 @@ async def test_pending_transactions_go_first_for_a_limited_time(monkeypatch):
     access.wait_head = lambda *_: asyncio.Event().wait()
     await unlocking.let_payments_pass(access, ACCOUNT)
     assert access.mined_nonce.await_count == 1
+
+
+async def test_a_payment_does_not_wait_for_transactions_that_follow_it(poor, monkeypatch):
+    # A busy node's account sends another transaction in each block.
+    mined = itertools.count(4)
+    monkeypatch.setattr(poor.chain, "mined_nonce", AsyncMock(side_effect=mined))
+    monkeypatch.setattr(poor.chain, "nonce", AsyncMock(side_effect=itertools.count(5)))
+    monkeypatch.setattr(poor.chain, "wait_head", AsyncMock(side_effect=[None, AssertionError("it waits on")]))
+    await TransactionSender(poor.chain, key_of(REQUESTER)).balance_for(1)
+    assert poor.chain.wait_head.await_count == 1
+
+
+async def test_an_operator_unlocks_money_to_fund_its_relayer(poor):
+    address = PrivateKey.generate().address
+    relayer = AsyncMock(address=address, _money=BUDGET // 4, _kept=1)
+    relayer._replica = SimpleNamespace(access=poor.chain, child=1)
+    await with_refund(poor, RelayerAccount.fund(relayer, TransactionSender(poor.chain, key_of(REQUESTER))))
+    assert await poor.chain.balance(address) == BUDGET // 4
 
 
 async def test_an_opening_unlocks_money_if_another_script_has_emptied_the_wallet_meanwhile(poor):

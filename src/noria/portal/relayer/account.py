@@ -92,7 +92,7 @@ class RelayerAccount:
         await self.await_earlier(operator)
         if (missing := self._money - await access.balance(self.address)) > 0:
             gas = 2 * TRANSACTION_GAS_CAP * (2 * (await access.head()).base_fee + await access.tip())
-            if await access.balance(operator.address) < missing + gas:
+            if await operator.balance_for(missing + gas) < missing + gas:
                 remedy = f"send {exact_amount(missing)} to {checksum_address(self.address)}, and start again"
                 _log.warning("courier_not_funded", reason="the operator has too little", remedy=remedy)
                 return

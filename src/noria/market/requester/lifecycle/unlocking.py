@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
@@ -68,13 +69,14 @@ async def unlocking(
         yield
 
 
-async def let_payments_pass(access: AccountAccess, account: Address) -> None:
-    """Wait a limited time while an account has pending transactions."""
+async def let_payments_pass(access: AccountAccess, account: Address, below_nonce: float = math.inf) -> None:
+    """Wait a limited time while an account has pending transactions with nonces below `below_nonce`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(PENDING_SECONDS + confirmation_wait_seconds(access)):
             while True:
                 block = (await access.head()).number
-                if await access.nonce(account) <= await access.mined_nonce(account):
+                sent = min(await access.nonce(account), below_nonce)
+                if sent <= await access.mined_nonce(account):
                     return
                 await access.wait_head(block, BLOCK_SECONDS)
 
@@ -98,7 +100,9 @@ async def _turn(account: Address, limit_seconds: float) -> AsyncIterator[None]:
 
 
 async def _free(access: AccountAccess, parameters: Mapping[str, int], key: PrivateKey, needed: float) -> None:
-    await let_payments_pass(access, key.address)
+    # Transactions without an amount take no turn, so a busy node may always have one pending.
+    next_nonce = await access.nonce(key.address)
+    await let_payments_pass(access, key.address, next_nonce)
     if await access.balance(key.address) >= needed:
         return
     chain = JobContract(access, TransactionSender(access, key))
