@@ -153,7 +153,7 @@ class EnclaveRegistration:
         miner = self._sender.address
         head = await access.head()
         needed = GAS_MAX * (2 * head.base_fee + await access.tip())
-        if await access.balance(miner) < needed:
+        if await self._sender.balance_for(needed) < needed:
             if not self.problem:
                 _log.warning("enclave_not_registered", reason="the miner's account cannot pay the gas")
             remedy = f"send {format_amount(needed)} to {checksum_address(miner)}"

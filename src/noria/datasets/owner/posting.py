@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import cast
 
 from noria.bindings.access import InsufficientFunds, ParentAccess
+from noria.bindings.sending import balance_for
 from noria.bindings.transactions import bumped, sign_transaction
 from noria.bindings.unblocking_sender import CANCEL_GAS
 from noria.execution.system_contracts import DATA_MARKET
@@ -41,7 +42,7 @@ async def sign_post(
     elif not data or await access.nonce(key.address) > nonce:
         return None
     to, gas = (DATA_MARKET, gas) if data else (key.address, CANCEL_GAS)
-    if await access.balance(key.address) < gas * fee:
+    if await balance_for(access, key, gas * fee) < gas * fee:
         raise InsufficientFunds(f"the owner's account needs {exact_amount(gas * fee)} for gas: send it money")
     return sign_transaction(
         key, chain_id=access.chain_id, nonce=nonce, tip=tip, fee=fee, gas=gas, to=to, value=0, data=data
