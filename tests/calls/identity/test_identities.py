@@ -189,8 +189,10 @@ def test_an_optional_package_counts_by_its_version_and_not_by_its_import(lab, tm
 @pytest.fixture
 def optional_beta(tmp_path, monkeypatch):
     site = tmp_path / "site-packages"
-    install(site, "alpha", "1.0", 'Requires-Dist: beta; extra == "plot"\n')
-    install(site, "beta", "1.0")
+    install(site, "alpha", "1.0", 'Requires-Dist: gamma\nRequires-Dist: beta; extra == "plot"\n')
+    # A package that miners install anyway is no further change.
+    install(site, "beta", "1.0", 'Requires-Dist: gamma; extra == "fast"\n')
+    install(site, "gamma", "1.0")
     monkeypatch.syspath_prepend(site)
 
 

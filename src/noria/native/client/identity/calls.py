@@ -101,9 +101,10 @@ class NativeIdentities:
             parts = Parts()
             if lines:
                 packages = self.builder.origins.packages
-                lines.update(packages.assuming(tops, lambda _module: True).packages)
+                possible = packages.assuming(tops, lambda _module: True)
+                lines.update(possible.packages)
                 certain = packages.assuming(tops, self._imports.__contains__)
-                for name in filter(certain.installs, certain.optional):
+                for name in filter(certain.installs, possible.optional):
                     parts[f"the use of the optional package {name}"].append(name)
             for line in sorted(lines):
                 parts[f"the package {re.split('[=@]', line)[0]}"].append(line)
