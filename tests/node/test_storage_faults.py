@@ -113,7 +113,7 @@ def test_a_database_on_a_network_file_system_has_no_write_ahead_log(tmp_path, mo
     home = tmp_path / "my home"
     (home / "local").mkdir(parents=True)
     (tmp_path / "link").symlink_to(home)
-    monkeypatch.setattr(databases, "_MOUNTS", tmp_path / "mounts")
+    monkeypatch.setattr("noria.primitives.system.storage._MOUNTS", tmp_path / "mounts")
     assert mode(home / "jobs") == "wal"
     point = str(home).replace(" ", "\\040")
     (tmp_path / "mounts").write_text(f"a / ext4 rw\nb {point} nfs4 rw\nc {point}/local ext4 rw\n")

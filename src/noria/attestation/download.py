@@ -20,6 +20,7 @@ from noria.attestation.collateral import Collateral, first_pem
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, Origin, read_origin
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.retry_after import retry_after_seconds
+from noria.primitives.system.certificates import certificate_remedy, tls_context
 
 INTEL_PCS: Final = "https://api.trustedservices.intel.com"
 INTEL_ROOT_CRL: Final = "https://certificates.trustedservices.intel.com/IntelSGXRootCA.der"
@@ -155,7 +156,7 @@ def _opener(url: str) -> urllib.request.OpenerDirector:
         tls.check_hostname = False
         tls.verify_mode = ssl.CERT_NONE
     else:
-        tls.load_default_certs()
+        tls = tls_context()
         opener.add_handler(urllib.request.ProxyHandler())
     opener.add_handler(urllib.request.HTTPHandler())
     opener.add_handler(urllib.request.HTTPSHandler(context=tls))
@@ -168,9 +169,7 @@ def _connection_problem(error: OSError, timeout_seconds: float) -> str:
     if isinstance(cause, TimeoutError):
         return f"no complete answer within {timeout_seconds:g} s; check the network and the service"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return (
-            f"its TLS certificate is not trusted ({cause.verify_message}); name its issuer in SSL_CERT_FILE"
-        )
+        return f"its TLS certificate is not trusted ({cause.verify_message}); {certificate_remedy()}"
     return f"{getattr(cause, 'strerror', None) or 'the connection failed'}; check the address and the network"
 
 

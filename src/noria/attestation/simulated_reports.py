@@ -50,12 +50,13 @@ class SimulatedReports:
             # A FIFO that is also open for writing reports no end of file between two requests.
             requests = os.open(self._requests, os.O_RDWR | os.O_NONBLOCK)
             cleanup.callback(os.close, requests)
-            stop = os.eventfd(0)
+            stop, stopper = os.pipe()
+            cleanup.callback(os.close, stopper)
             cleanup.callback(os.close, stop)
             thread = threading.Thread(target=self._serve, args=(requests, stop), name="quotes", daemon=True)
             thread.start()
             cleanup.callback(thread.join)
-            cleanup.callback(os.eventfd_write, stop, 1)
+            cleanup.callback(os.write, stopper, b"\0")
             self._cleanup = cleanup.pop_all()
 
     def close(self) -> None:

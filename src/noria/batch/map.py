@@ -25,7 +25,7 @@ from noria.client.dispatch.labels import call_label
 from noria.client.futures import CallFuture
 from noria.client.random_streams import RandomStreams, Repeats
 from noria.primitives.errors import BadArgument, OperationError
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
 from noria.work.capture.archive import ArchiveTooLarge

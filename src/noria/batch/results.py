@@ -21,6 +21,7 @@ from typing import Any, Final, Self, TypeAlias
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.system.storage import sync_descriptor
 
 OnRecord: TypeAlias = Callable[[dict[str, Any]], None]
 """Receives the record of each line, in place of a results file."""
@@ -188,7 +189,7 @@ class FileResults:
                     entries[line] = replace(entry, start=stream.tell())
                     stream.write(os.pread(self._descriptor, entry.size, entry.start))
                 stream.flush()
-                os.fsync(stream.fileno())
+                sync_descriptor(stream.fileno())
                 fcntl.flock(stream, fcntl.LOCK_EX)
                 partial.replace(self.path)
                 former = self._descriptor

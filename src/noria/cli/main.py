@@ -14,6 +14,7 @@ from noria.cli.shared.errors import EXIT_FAILURE, EXIT_INTERRUPTED, report
 from noria.cli.shared.help import examples
 from noria.cli.shared.lazy_commands import Lazy, lazy_group
 from noria.primitives.error_text import describe
+from noria.primitives.system.limits import raise_open_files
 
 COMMANDS: Final = {
     "job": Lazy("job:app", "Run jobs on miners and manage them.", "Compute"),
@@ -91,6 +92,7 @@ def root(
 
 def main() -> None:
     """Run the command and exit with its exit code."""
+    raise_open_files()
     sys.exit(_run(sys.argv[1:]))
 
 

@@ -39,7 +39,7 @@ from noria.market.messages import BLOB_BYTES_MAX
 from noria.market.requester.status import JobView
 from noria.market.requester.units import make_part
 from noria.primitives.errors import InvalidOption
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.folders import compiled_folder

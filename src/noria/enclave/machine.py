@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from noria.enclave.image import REBUILD, SIZES_GIB, Image, Launch, image_folder, load_images
 from noria.enclave.image_tools import EnclaveUnavailable, Gramine
 from noria.enclave.machine_facts import Machine, check_aesm, check_hardware
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.primitives.types import GIB
 
 

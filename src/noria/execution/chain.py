@@ -30,7 +30,7 @@ from noria.execution.mempool.rules import HUB_TRANSACTION_BYTES_MAX
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import CHILDREN
 from noria.execution.writer import ChainWriter, HeadRule, StoredHeadChange
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 
 TRANSFER_GAS: Final = 21_000
 """Minimum gas of any transaction."""

@@ -14,7 +14,7 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, Final
 
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 
 MAX_FILE_BYTES: Final = 256 * 1024 * 1024
 """File size limit, because a worker holds the parsed file in memory. Official tests are far smaller."""

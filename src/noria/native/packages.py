@@ -33,6 +33,7 @@ from noria.native.jail.view import SITES_FILE
 from noria.native.programs import add_programs
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.hashes import blake3
+from noria.primitives.system.storage import sync_descriptor
 from noria.work.distributions import applies, declared_by, normalised, parse, required
 
 SECONDS_MAX: Final = 3600
@@ -311,7 +312,7 @@ def _sync(root: Path, check: Callable[[], None]) -> None:
         for name in files:
             check()
             with Path(folder, name).open("rb") as file:
-                os.fsync(file.fileno())
+                sync_descriptor(file.fileno())
         sync_folder(Path(folder))
 
 

@@ -38,6 +38,7 @@ from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import race, stop_tasks
 from noria.primitives.errors import Error
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import HASH_BYTES
 
 INVALID_DATA_PENALTY: Final = -1_000.0
@@ -184,7 +185,7 @@ def _open_partial(partial: Path) -> BinaryIO:
 
 def _finish(file: BinaryIO, size: int, partial: Path, path: Path) -> None:
     os.ftruncate(file.fileno(), size)
-    os.fsync(file.fileno())
+    sync_descriptor(file.fileno())
     partial.replace(path)
 
 

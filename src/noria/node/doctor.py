@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import resource
 import shutil
@@ -16,7 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.primitives.checks import CheckResult
-from noria.primitives.machine.limits import free_memory_bytes, total_memory_bytes
+from noria.primitives.system import is_linux
+from noria.primitives.system.limits import free_memory_bytes, total_memory_bytes
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.text import mask_unprintable
 from noria.primitives.times import format_time
 from noria.primitives.types import GIB, MIB
@@ -153,7 +154,7 @@ def check_disk(folder: Path) -> CheckResult:
         with tempfile.NamedTemporaryFile(dir=existing, prefix=".noria-doctor-") as probe:
             probe.write(bytes(4096))
             probe.flush()
-            os.fsync(probe.fileno())
+            sync_descriptor(probe.fileno())
     except OSError as error:
         return CheckResult(
             "disk", "fail", f"{existing} cannot be written: {error.strerror}", "choose another --data-dir"
@@ -171,7 +172,8 @@ def check_memory(root: Path = Path("/")) -> CheckResult:
     """Check the memory that the machine and this process's cgroups have left."""
     available = free_memory_bytes(root)
     if available is None:
-        return CheckResult("memory", "warn", "/proc/meminfo cannot be read", "mount /proc")
+        remedy = "mount /proc" if is_linux() else "check that `sysctl kern.memorystatus_level` answers"
+        return CheckResult("memory", "warn", "the free memory cannot be read", remedy)
     detail = f"{_size(available)} available of {_size(total_memory_bytes(root))}"
     if available < MEMORY_FAIL:
         return CheckResult("memory", "fail", detail, f"a node needs at least {_size(MEMORY_FAIL)}")
@@ -208,6 +210,8 @@ def check_processor() -> CheckResult:
 
 def check_jail() -> CheckResult:
     """Check that a jail for native calls starts. A node needs one only with ``--native``."""
+    if not is_linux():
+        return CheckResult("jail", "ok", "none: only Linux machines run native calls for others")
     from noria.native.jail.process import TRIAL_LIMITS, enforced_limits, has_scopes
     from noria.native.machine import JailUnavailable, Machine, MachineSettings
 
@@ -230,6 +234,8 @@ def check_jail() -> CheckResult:
 
 def check_gpus() -> CheckResult:
     """Check that each GPU runs a kernel in a jail. This may load the driver's module."""
+    if not is_linux():
+        return CheckResult("gpus", "ok", "none: only Linux machines lend their GPUs")
     from noria.native.gpus.trial import try_gpus
 
     return try_gpus()

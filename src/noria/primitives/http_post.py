@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import socket
-import ssl
 import time
 from collections.abc import Mapping
 from functools import partial
@@ -12,12 +11,14 @@ from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 from typing import Any
 from urllib.parse import SplitResult
 
+from noria.primitives.system.certificates import tls_context
+
 
 class HttpPoster:
     """Posts to the server of a URL over kept connections. Thread-safe."""
 
     def __init__(self, url: SplitResult, headers: Mapping[str, str]) -> None:
-        self._tls = ssl.create_default_context() if url.scheme == "https" else None
+        self._tls = tls_context() if url.scheme == "https" else None
         self._host = url.hostname or ""
         self._port = url.port or (443 if self._tls else 80)
         self._headers = headers

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, fields
 from typing import Final
 
 from noria.primitives.errors import Error
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.primitives.types import MIB
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")

@@ -16,6 +16,7 @@ from noria.client.wallet import Wallet
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import ending, owner
 from noria.market.requester.lifecycle.ending import ATTEMPTS
+from noria.primitives.system import identity
 from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Wei
 from tests.market.requester.fakes import ROOT, key_of
 from tests.market.requester.jobs import adopt
@@ -266,7 +267,7 @@ async def test_a_job_of_another_container_is_closed_once_it_is_silent(
 ) -> None:
     row = many[0]
     adopt(journal, row)
-    monkeypatch.setattr(owner, "this_machine", lambda: "another machine")
+    monkeypatch.setattr(identity, "this_machine", lambda: "another machine")
     access: Any = Chain(None)
     assert row not in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}
     journal._do("update jobs set updated = ? where id = ?", (time.time() - owner.RECENT_SECONDS, row))

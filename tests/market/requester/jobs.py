@@ -12,10 +12,11 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle import owner
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
+from noria.primitives.system import identity
+from noria.primitives.system.processes import start_of
 from noria.primitives.types import NOR, Wei
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import ProgramId
@@ -167,5 +168,5 @@ def adopt(journal: JobJournal, job: int) -> None:
     pid = os.getpid()
     journal._do(
         "update jobs set pid = ?, process_start = ?, machine = ? where id = ?",
-        (pid, owner.start_of(pid), owner.this_machine(), job),
+        (pid, start_of(pid), identity.this_machine(), job),
     )

@@ -16,6 +16,7 @@ from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.lifecycle import owner
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.hashes import blake3
+from noria.primitives.system import identity, processes
 from noria.primitives.types import ZERO_HASH, Hash32, Signature, Wei
 from noria.work.units.ids import BlobId, UnitId
 from noria.work.units.receipts import RECEIPT_BYTES, Receipt, Status, decode_receipt
@@ -195,9 +196,9 @@ def test_a_job_of_another_container_is_orphaned_once_it_is_silent(
     row = create(journal)
     journal.update(row, number=7, state="running", view=b"{}")
     # Seen from elsewhere the process does not exist, or is another one with the same number.
-    monkeypatch.setattr(owner, "this_machine", lambda: "another machine")
-    for start in (lambda pid: 0, owner.start_of):
-        monkeypatch.setattr(owner, "start_of", start)
+    monkeypatch.setattr(identity, "this_machine", lambda: "another machine")
+    for start in (lambda pid: 0, processes.start_of):
+        monkeypatch.setattr(processes, "start_of", start)
         assert journal.leftovers(ROOT) == []
         assert journal.jobs()[0].is_alive
     silent = time.time() - owner.RECENT_SECONDS
@@ -219,10 +220,10 @@ def test_a_job_of_another_container_is_orphaned_once_it_is_silent(
 def test_a_job_from_before_a_reboot_is_orphaned_at_once(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch, machine: str, is_left: bool
 ) -> None:
-    monkeypatch.setattr(owner, "this_machine", lambda: machine)
+    monkeypatch.setattr(identity, "this_machine", lambda: machine)
     create(journal)
-    monkeypatch.setattr(owner, "this_machine", lambda: "here/id boot2 pid:[4026531836]")
-    monkeypatch.setattr(owner, "start_of", lambda pid: 0)
+    monkeypatch.setattr(identity, "this_machine", lambda: "here/id boot2 pid:[4026531836]")
+    monkeypatch.setattr(processes, "start_of", lambda pid: 0)
     assert bool(journal.leftovers(ROOT)) is is_left
 
 

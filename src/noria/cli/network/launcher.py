@@ -5,6 +5,8 @@ Imports take most of a node's start-up time. Forked nodes share that cost and th
     python -P -m noria.cli.network.launcher < orders.json
 
 Standard input holds one line of JSON: a list of launch orders from `noria.node.devnet.processes`.
+
+macOS's libraries may crash in a fork, so there each node is a new interpreter, with its order as argument.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import importlib
 import json
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +24,7 @@ from typing import Any, Final
 from noria.cli.main import main
 from noria.execution.accounts import load_eth_account
 from noria.node.devnet.processes import write_pid_file
+from noria.primitives.system import is_linux
 
 MODULES: Final = (
     "noria.cli.node.command",
@@ -38,10 +42,30 @@ def preload() -> None:
         importlib.import_module(name)
 
 
+def _spawn_nodes() -> None:
+    """Start one interpreter per order."""
+    orders = _read_orders()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    for order in orders:
+        node = subprocess.Popen(
+            [sys.executable, "-P", "-m", "noria.cli.network.launcher", json.dumps(order)],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        write_pid_file(Path(order["pid_file"]), node.pid)
+
+
+def _read_orders() -> list[dict[str, Any]]:
+    orders: list[dict[str, Any]] = json.loads(sys.stdin.readline() or "[]")
+    return orders
+
+
 def _fork_nodes() -> None:
     """Fork one process per order. Return in each child; exit in the parent."""
     preload()
-    orders: list[dict[str, Any]] = json.loads(sys.stdin.readline() or "[]")
+    orders = _read_orders()
     # Exempt existing objects from garbage collection, which would copy their pages into every child.
     gc.collect()
     gc.freeze()
@@ -50,6 +74,7 @@ def _fork_nodes() -> None:
     for order in orders:
         pid = os.fork()
         if pid == 0:
+            os.setsid()
             _detach(order)
             return
         write_pid_file(Path(order["pid_file"]), pid)
@@ -57,7 +82,6 @@ def _fork_nodes() -> None:
 
 
 def _detach(order: dict[str, Any]) -> None:
-    os.setsid()
     os.chdir(order["folder"])
     log = os.open(order["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     nothing = os.open(os.devnull, os.O_RDONLY)
@@ -70,5 +94,11 @@ def _detach(order: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
-    _fork_nodes()
-    main()
+    if sys.argv[1:]:
+        _detach(json.loads(sys.argv[1]))
+        main()
+    elif is_linux():
+        _fork_nodes()
+        main()
+    else:
+        _spawn_nodes()

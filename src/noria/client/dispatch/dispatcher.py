@@ -18,6 +18,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, each_result
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
+from noria.primitives.system.limits import raise_open_files
 from noria.work.functions import Arguments
 
 F = TypeVar("F", bound=Future[Any])
@@ -40,6 +41,7 @@ class Dispatcher(Generic[F]):
     """
 
     def __init__(self, backend: Backend[F]) -> None:
+        raise_open_files()
         self._backend = backend
         self.calls = backend.calls
         self._views: tuple[ViewCalls, ...] = ()

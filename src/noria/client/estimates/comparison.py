@@ -21,6 +21,7 @@ from noria.client.errors import UnitFailed
 from noria.client.estimates.mismatch import CLOSED, OVERFLOW, ROUNDING, TYPE
 from noria.client.estimates.value_difference import first_mismatch
 from noria.client.futures import CallFuture
+from noria.primitives.system import is_linux
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.results.decode import RemoteError, printable
 from noria.work.workers import MachineFailure
@@ -28,6 +29,8 @@ from noria.work.workers import MachineFailure
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
     from multiprocessing.process import BaseProcess
+
+    from noria.client.estimates.fresh_interpreter import FreshInterpreter
 
 WAIT_SECONDS: Final = 60.0
 """A native call may take this long, plus `WAIT_FACTOR` times its time in the sandbox."""
@@ -151,16 +154,16 @@ def compare_calls(
     """Repeat the calls, in order, in a fork of this process and compare the results.
 
     In a fork the function sees the current state, but cannot change this process's memory or hang it. Its
-    printed output is discarded.
+    printed output is discarded. On macOS a new interpreter takes the fork's place, so the function does not
+    see what this process has changed in imported modules.
     """
-    context = multiprocessing.get_context("fork")
-    receiver, sender = context.Pipe(duplex=False)
-    process = context.Process(target=_make_calls, args=(function, calls, setup, sender), name="noria-compare")
-    with warnings.catch_warnings():
-        # Python warns that the child may deadlock on another thread's lock. Every wait below has a timeout.
-        warnings.simplefilter("ignore", DeprecationWarning)
-        process.start()
-    sender.close()
+    receiver, sender = multiprocessing.Pipe(duplex=False)
+    try:
+        with sender:
+            process = _start(function, calls, setup, sender)
+    except BaseException:
+        receiver.close()
+        raise
     differences: list[Difference] = []
     compared = 0
     try:
@@ -178,8 +181,24 @@ def compare_calls(
     return Comparison(compared, tuple(differences))
 
 
+def _start(
+    function: Callable[[Any], Any], calls: Sequence[SampleCall], setup: CallSetup, sender: Connection
+) -> BaseProcess | FreshInterpreter:
+    if not is_linux():
+        from noria.client.estimates.fresh_interpreter import FreshInterpreter
+
+        return FreshInterpreter(_make_calls, (function, calls, setup), sender)
+    context = multiprocessing.get_context("fork")
+    process = context.Process(target=_make_calls, args=(function, calls, setup, sender), name="noria-compare")
+    with warnings.catch_warnings():
+        # Python warns that the child may deadlock on another thread's lock. Every wait for it has a timeout.
+        warnings.simplefilter("ignore", DeprecationWarning)
+        process.start()
+    return process
+
+
 def _next_answer(
-    process: BaseProcess, receiver: Connection, call: SampleCall
+    process: BaseProcess | FreshInterpreter, receiver: Connection, call: SampleCall
 ) -> tuple[Difference | None, bool]:
     """Wait for the comparison of one call; also return whether the child can continue."""
     limit = WAIT_SECONDS + WAIT_FACTOR * call.seconds

@@ -19,6 +19,7 @@ from noria.bindings.access import CallReverted, ChainAccessError, NotANode
 from noria.client.providers.node_errors import CallFailed, NodeUnreachable, is_revert, revert_data
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, socket_url
 from noria.market.requester.errors import closed_port, plain_text
+from noria.primitives.system.certificates import tls_context
 
 _NO_CONNECTION: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT)
 
@@ -64,6 +65,8 @@ class NodeSocket:
         The socket pings every `ping_seconds`, and closes if the node takes as long to reply.
         """
         try:
+            is_secure = socket_url(url).startswith("wss:")
+            tls: dict[str, Any] = {"ssl": tls_context()} if is_secure else {}
             connection = await connect(
                 socket_url(url),
                 open_timeout=None,
@@ -72,6 +75,7 @@ class NodeSocket:
                 ping_timeout=ping_seconds,
                 max_size=MAX_ANSWER_BYTES,
                 compression=None,
+                **tls,
                 # Ignore proxy variables, so that a node on this machine is reached directly.
                 proxy=None,
             )

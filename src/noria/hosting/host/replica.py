@@ -43,6 +43,7 @@ from noria.hosting.version import InvalidVersion, Update
 from noria.network.errors import TransportError
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.keys import PrivateKey
+from noria.primitives.system.clock import uptime_seconds
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import InvalidFolder
 from noria.work.units.ids import BlobId
@@ -100,9 +101,10 @@ class Replica:
         self.payable: Certificate | None = None
         self.heads: dict[Hash32, tuple[Certificate, float]] = {}
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
-        self._epoch = time.time() - _uptime()
+        # Leases must also expire while the machine sleeps.
+        self._epoch = time.time() - uptime_seconds()
         self._member = Member(
-            tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + _uptime()
+            tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + uptime_seconds()
         )
         self._events: asyncio.Queue[events.Event] = asyncio.Queue()
         self._tickets = count()
@@ -125,7 +127,7 @@ class Replica:
         self._tasks.spawn(self._tidy())
         try:
             while True:
-                for action in self._member.handle(await self._events.get(), self._epoch + _uptime()):
+                for action in self._member.handle(await self._events.get(), self._epoch + uptime_seconds()):
                     await self._perform(action)
                 self._remember()
         finally:
@@ -399,11 +401,6 @@ class Replica:
                     if is_missed and update.is_from(self.app.lease, self.app.owner):
                         await self.content.fetch(update.root)
                         self._keep(update)
-
-
-def _uptime() -> float:
-    """Return monotonic seconds that also pass while the machine sleeps, because leases must expire then."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def _seats(app: App, has_strangers: bool) -> Seats:

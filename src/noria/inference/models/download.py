@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import os
 import re
+import ssl
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from noria.inference.models.errors import DownloadFailed, HubUnreachable, shown
 from noria.inference.models.machine import megabytes, require_disk, writing
 from noria.primitives.disk.files import sha256_of
 from noria.primitives.retry_after import retry_after_seconds
+from noria.primitives.system.certificates import certificate_remedy, tls_context
 from noria.work.folders import cache_folder
 from noria.work.runtimes.progress import Progress
 
@@ -140,6 +142,8 @@ def _pieces(
     except (OSError, HTTPException, ValueError) as error:
         reason = getattr(error, "reason", error)
         remedy = f"check the network and {HUB_VARIABLE}"
+        if isinstance(reason, ssl.SSLCertVerificationError):
+            remedy = certificate_remedy()
         if isinstance(error, HTTPError):
             error.close()
             reason, remedy = f"HTTP status {error.code}", _REMEDIES.get(error.code, remedy)
@@ -156,7 +160,7 @@ def _open(request: urllib.request.Request, progress: Progress | None) -> HTTPRes
             raise DownloadFailed(f"{TOKEN_VARIABLE} has spaces or unusual characters; copy the token again")
         request.add_unredirected_header("Authorization", f"Bearer {token}")
     silence_seconds = float(os.environ.get(SILENCE_VARIABLE) or SILENCE_SECONDS)
-    opener = urllib.request.build_opener(_Redirects)
+    opener = urllib.request.build_opener(_Redirects, urllib.request.HTTPSHandler(context=tls_context()))
     pauses = 0
     while True:
         try:

@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.inference.models.errors import ModelTooLarge, StoreUnusable
 from noria.primitives.disk.file_lock import wait_for_lock
-from noria.primitives.machine.limits import total_memory_bytes
+from noria.primitives.system.limits import total_memory_bytes
 from noria.work.runtimes.progress import Progress
 
 LOCK_SECONDS: Final = 3600.0

@@ -35,6 +35,7 @@ from noria.inference.models.errors import (
 from noria.inference.models.machine import require_disk, require_memory, writing
 from noria.inference.models.names import parse_id, parse_name
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.system.storage import sync_descriptor
 from noria.work.folders import cache_folder
 from noria.work.runtimes.progress import Progress
 from noria.work.units.ids import BLOB_TAG, BlobId, ProgramId, id_of_file, program_id
@@ -279,4 +280,4 @@ def _seal(path: Path) -> None:
     """Make a file read-only and durable."""
     path.chmod(0o444)
     with path.open("rb") as file:
-        os.fsync(file.fileno())
+        sync_descriptor(file.fileno())

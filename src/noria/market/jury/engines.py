@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -13,13 +12,14 @@ from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import Answer
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import Error
+from noria.primitives.system.processes import usage_poll_seconds
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program, fresh_worker
+from noria.work.pool.meter import WorkerMeter
 from noria.work.units.ids import ProgramId, blob_id
-from noria.work.workers import ProgramSource, WorkerPool
+from noria.work.workers import ProgramSource
 
 FIRST: Final = "wasmtime"
 SECOND: Final = "baseline"
-POLL_SECONDS: Final = 0.05
 WALL_FACTOR: Final = 60
 """A run counts as hung after this multiple of its processor time."""
 LOCAL_WAIT_SECONDS: Final = 10.0
@@ -91,11 +91,11 @@ class WorkerEngines:
         seconds = run_seconds_max(fuel_limit)
         async with fresh_worker(source, self._cache, engine, WALL_FACTOR * seconds) as pool:
             # Processor time excludes the wait for a core, so a busy miner still answers.
-            end = _processor_seconds(pool) + seconds
+            meter = await WorkerMeter.start(pool)
             running = asyncio.wrap_future(pool.submit(source, input, fuel_limit))
             try:
-                while (await asyncio.wait([running], timeout=POLL_SECONDS))[1]:
-                    if _processor_seconds(pool) > end:
+                while (await asyncio.wait([running], timeout=usage_poll_seconds()))[1]:
+                    if sum(each.processor_seconds for each in await meter.read()) > seconds:
                         raise NoAnswer(f"its unit needs more than {seconds:.1f} s of processor time")
             finally:
                 running.cancel()
@@ -113,12 +113,3 @@ class WorkerEngines:
         if program not in self._programs:
             raise NoAnswer(f"program 0x{program.hex()} is not on this machine")
         return ProgramSource(program, self._programs[program])
-
-
-def _processor_seconds(pool: WorkerPool) -> float:
-    """Return the user and system time of a pool's live workers."""
-    ticks = 0
-    for pid in pool.process_ids():
-        with suppress(OSError):
-            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[11:13]))
-    return ticks / os.sysconf("SC_CLK_TCK")

@@ -15,6 +15,7 @@ import structlog
 
 from noria.bindings.court.values import Answer
 from noria.primitives.machine.availability import Availability
+from noria.primitives.system.storage import sync_descriptor
 
 PAUSE_FILE: Final = "paused"
 CONVICTIONS_FOLDER: Final = "convictions"
@@ -115,7 +116,7 @@ def _store(path: Path, text: str) -> bool:
         path.parent.mkdir(exist_ok=True)
         with path.open("wb", buffering=0) as file:
             file.write(f"{text}\n".encode())
-            os.fsync(file.fileno())
+            sync_descriptor(file.fileno())
     except OSError as error:
         _log.error("pause_not_stored", file=str(path), reason=error.strerror)
         return False

@@ -23,6 +23,8 @@ from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.primitives.disk.databases import create_private, open_database, run_script, transaction
 from noria.primitives.disk.storage_faults import database_files, remedy
 from noria.primitives.errors import Error
+from noria.primitives.system import identity
+from noria.primitives.system.processes import start_of
 from noria.primitives.types import Address, Hash32
 from noria.work.units.receipts import Receipt
 
@@ -239,7 +241,7 @@ class JobJournal:
         """Record a job that is about to be opened and return its row id."""
         now = time.time()
         pid = os.getpid()
-        process = (pid, owner.start_of(pid), owner.this_machine())
+        process = (pid, start_of(pid), identity.this_machine())
         cursor = self._do(
             "insert into jobs (chain, requester, session_key, title, node, state, budget, created, updated,"
             " pid, process_start, machine) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -275,7 +277,7 @@ class JobJournal:
         pid = os.getpid()
         self._do(
             "update jobs set pid = ?, process_start = ?, machine = ?, updated = ? where id = ?",
-            (pid, owner.start_of(pid), owner.this_machine(), time.time(), job),
+            (pid, start_of(pid), identity.this_machine(), time.time(), job),
         )
 
     def detach(self, job: int) -> None:
@@ -337,7 +339,7 @@ class JobJournal:
 
     def linger(self, job: int, guard: int, until: float, snapshot: bytes) -> bool:
         """Give a job to the process `guard`; return False if that is dead, or the job is to be closed."""
-        if not (start := owner.start_of(guard)):
+        if not (start := start_of(guard)):
             return False
         cursor = self._do(
             "update jobs set pid = ?, process_start = ?, lingers_until = ?, snapshot = ?"
@@ -368,14 +370,14 @@ class JobJournal:
                 "update jobs set state = 'closed', process_start = 0, snapshot = null, view = ?"
                 " where id = ? and state = 'running' and process_start and not wants_close"
                 " and lingers_until > ? and machine = ?",
-                (last_view, job, now, owner.this_machine()),
+                (last_view, job, now, identity.this_machine()),
             )
             if not ended.rowcount:
                 return None
             return database.execute(
                 f"insert into jobs ({kept}, state, title, node, created, updated, pid, process_start, view)"
                 f" select {kept}, 'running', ?, ?, ?, ?, ?, ?, ? from jobs where id = ?",
-                (title, node, now, now, pid, owner.start_of(pid), first_view, job),
+                (title, node, now, now, pid, start_of(pid), first_view, job),
             ).lastrowid
 
     # ------------------------------------------------------------ receipts

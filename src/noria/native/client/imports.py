@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import ast
-import os
 import sys
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cache, lru_cache
@@ -21,6 +19,7 @@ from noria.native.client.image.origins import SCRIPT, Origins, Way, namespace
 from noria.native.client.image.uses import Uses, scan
 from noria.native.client.requirements import places
 from noria.primitives.syntax import compile_quietly, parse_quietly
+from noria.primitives.system.processes import own_start_ns
 from noria.work.capture.origins import CannotTravel
 
 NEVER_TRUE: Final = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
@@ -171,11 +170,7 @@ def may_be_edited(name: str) -> bool:
 
 @cache
 def _process_start_ns() -> int:
-    with suppress(OSError, ValueError, IndexError):
-        ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
-        age = time.clock_gettime(time.CLOCK_BOOTTIME) - (ticks + 1) / os.sysconf("SC_CLK_TCK")
-        return time.time_ns() - int(age * 10**9)
-    return 0
+    return own_start_ns()
 
 
 def is_edited(name: str) -> bool:

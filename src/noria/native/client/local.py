@@ -29,7 +29,7 @@ from noria.native.gpus.devices import Gpu, GpuUnavailable, choose_gpus, sizes_of
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.outputs import split_result, spooled
 from noria.primitives.errors import InvalidOption
-from noria.primitives.machine.limits import total_cores, total_memory_bytes
+from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Wei
 
 LOOKAHEAD_UNITS: Final = 1024

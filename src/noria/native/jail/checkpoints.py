@@ -23,6 +23,7 @@ from noria.native.jail.process import Jail, remove_folder
 from noria.native.jail.versions import Version, Versions
 from noria.native.jail.worker import IN_PLACE
 from noria.primitives.errors import Error
+from noria.primitives.system.storage import O_PATH
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.units.ids import BlobId, blob_id
 
@@ -196,7 +197,7 @@ def _leased(path: Path) -> Iterator[int]:
 
     The call controls the name, so no link is followed, and nothing but a regular file is opened.
     """
-    handle = os.open(path, os.O_PATH | os.O_NOFOLLOW)
+    handle = os.open(path, O_PATH | os.O_NOFOLLOW)
     try:
         found = os.fstat(handle)
         if not stat.S_ISREG(found.st_mode) or found.st_nlink > 1:
@@ -206,7 +207,7 @@ def _leased(path: Path) -> Iterator[int]:
         os.close(handle)
     try:
         # A waiting writer causes a signal. The usual one would end this process, and this one is ignored.
-        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # type: ignore[attr-defined, unused-ignore]
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_RDLCK)
         try:
             yield descriptor

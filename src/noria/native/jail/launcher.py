@@ -9,6 +9,8 @@ _NEW_MOUNT_NAMESPACE = 0x20000
 _BIND = 0x1000
 _RECURSIVE = 0x4000
 _PRIVATE = 0x40000
+_PATH_ONLY = 0o10000000
+"""``O_PATH``, which conda's Python lacks."""
 
 
 def expose(command: list[str]) -> None:
@@ -26,7 +28,7 @@ def expose(command: list[str]) -> None:
         raise OSError(ctypes.get_errno(), "cannot mount as root")
     mount("none", "/", None, _RECURSIVE | _PRIVATE)
     places = [at + 1 for at, word in enumerate(command) if word in ("--bind", "--ro-bind", "--dev-bind")]
-    sources = {at: os.open(command[at], os.O_PATH) for at in places}
+    sources = {at: os.open(command[at], _PATH_ONLY) for at in places}
     mount("tmpfs", "/tmp", b"tmpfs", 0)
     for at, descriptor in sources.items():
         source = f"/proc/self/fd/{descriptor}"
@@ -41,7 +43,7 @@ def main(niceness: int, command: list[str]) -> None:
     os.umask(0o022)
     with open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")
-    program = os.open(command[0], os.O_PATH)
+    program = os.open(command[0], _PATH_ONLY)
     if os.geteuid() == 0:
         expose(command)
         devices = [command[at + 1] for at, word in enumerate(command) if word == "--dev-bind"]

@@ -7,7 +7,6 @@ import platform
 import shutil
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
@@ -23,6 +22,7 @@ from noria.native.jail.seccomp import ARCHITECTURES, build_filter
 from noria.native.jail.usage import Meter
 from noria.native.jail.view import ETC, SCRATCH, View
 from noria.primitives.machine.priority import lower_session
+from noria.primitives.system import is_linux
 from noria.primitives.text import mask_unprintable
 
 TICK_SECONDS: Final = 0.25
@@ -243,7 +243,7 @@ class Jail:
                 os.chown(self.folder / name, launcher.NOBODY, launcher.NOBODY)
 
     def _start(self, view: View, call: Call, packages: Sequence[Path], gpus: Sequence[Gpu]) -> None:
-        if sys.platform != "linux" or platform.machine() not in ARCHITECTURES:
+        if not is_linux() or platform.machine() not in ARCHITECTURES:
             raise JailUnavailable("native calls need Linux on x86-64 or AArch64", "use another machine")
         if (bubblewrap := shutil.which("bwrap")) is None:
             raise JailUnavailable("the jail's program is missing", INSTALL)

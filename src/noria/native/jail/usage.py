@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.system.storage import O_PATH
+
 INODE_BYTES: Final = 4096
 """What each file counts beside its blocks, so that empty files also reach a limit."""
 INODES_MAX: Final = 1 << 18
@@ -100,7 +102,7 @@ def _sizes(name: str, parent: int | None, depth: int) -> Iterator[int]:
         yield TOO_MUCH
         return
     with suppress(OSError), ExitStack() as stack:
-        handle = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        handle = os.open(name, O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
         stack.callback(os.close, handle)
         path = f"/proc/self/fd/{handle}"
         if (mode := os.fstat(handle).st_mode) & 0o500 != 0o500:

@@ -256,14 +256,16 @@ def take_outer_sigterm() -> bool:
 
     Such a sender has no number here, and no call can forge a signal with the code of `kill`.
     """
-    found = signal.sigtimedwait([signal.SIGTERM], 0)
+    found = signal.sigtimedwait([signal.SIGTERM], 0)  # type: ignore[attr-defined, unused-ignore]
     return found is not None and found.si_code == _SI_USER and found.si_pid == 0
 
 
 def cpu_count() -> int:
     """Return the call's cores, as `os.cpu_count` does from Python 3.13 on."""
     count = os.environ.get("PYTHON_CPU_COUNT", "")
-    return int(count) if count.isdecimal() and int(count) else len(os.sched_getaffinity(0))
+    if count.isdecimal() and int(count):
+        return int(count)
+    return len(os.sched_getaffinity(0))  # type: ignore[attr-defined, unused-ignore]
 
 
 def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None:
@@ -318,7 +320,7 @@ class Worker:
         self.lost: list[str] = []
         self.scratch: set[tuple[str, int, int]] = set()
         # The handler does nothing, but each signal leaves a byte in the pipe.
-        self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self.exits, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)  # type: ignore[attr-defined, unused-ignore]
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -382,7 +384,7 @@ class Worker:
             self.cores = cores
             for thread in ["0", *(os.listdir(f"/proc/{self.child}/task") if self.child else ())]:
                 with suppress(OSError):
-                    os.sched_setaffinity(int(thread), cores)
+                    os.sched_setaffinity(int(thread), cores)  # type: ignore[attr-defined, unused-ignore]
 
     def fork(self, command: list[str], env: dict[str, str]) -> None:
         """Start the command, or the runner if it is empty. Only that process gets the variables `env`."""

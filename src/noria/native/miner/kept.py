@@ -23,6 +23,7 @@ from noria.market.miner.storage.journal import MinerJournal
 from noria.native.outputs import split_result, spooled
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.system.storage import sync_descriptor
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
@@ -186,7 +187,7 @@ class KeptResults:
             offset = file.tell()
             file.writelines((output, log))
             file.flush()
-            os.fsync(file.fileno())
+            sync_descriptor(file.fileno())
         sync_folder(self._folder)
         return offset
 

@@ -1,6 +1,7 @@
 """Starts and stops the node processes of a development network. They outlive the starting command.
 
 A process id together with its start time identifies a process, so a reused id is never mistaken for a node.
+A process that cannot be looked up counts as running, but gets no signal.
 """
 
 from __future__ import annotations
@@ -18,15 +19,13 @@ from typing import Final, Self
 
 from noria.node.devnet.layout import Network, NetworkError, NodeEntry
 from noria.primitives.disk.files import write_atomically
+from noria.primitives.system.processes import State, start_of, state_of
 
 START_SECONDS: Final = 120.0
 """Time limit for importing the node's modules, sufficient for slow machines."""
 STOP_SECONDS: Final = 20.0
 """Time limit for a graceful shutdown, after which the process is killed."""
 POLL_SECONDS: Final = 0.05
-_STARTED_FIELD: Final = 19
-"""Index of the start time (clock ticks) in /proc/PID/stat, counted after the command's closing parenthesis.
-"""
 
 
 def running(network: Network, node: NodeEntry) -> int | None:
@@ -35,17 +34,32 @@ def running(network: Network, node: NodeEntry) -> int | None:
 
 
 def read_pid_file(path: Path) -> int | None:
-    """Return the process id in a pid file, or `None` if that process has ended."""
+    """Return the process id in a pid file, or `None` if that process is known to have ended."""
+    pid, state = _look_up(path)
+    return None if state is State.GONE else pid
+
+
+def verified_pid(path: Path) -> int | None:
+    """Do as `read_pid_file`, but raise `NetworkError` if the id may belong to another program."""
+    pid, state = _look_up(path)
+    if state is State.UNKNOWN:
+        raise NetworkError(
+            f"process {pid} of {path} cannot be looked up, so it may still run: if `ps -p {pid}` shows a "
+            f"node, stop it with `kill {pid}`; otherwise delete that file"
+        )
+    return None if state is State.GONE else pid
+
+
+def _look_up(path: Path) -> tuple[int, State]:
     try:
-        pid_text, _, started = path.read_text().partition(" ")
-        pid = int(pid_text)
+        pid, start = map(int, path.read_text().split())
     except (OSError, ValueError):
-        return None
-    return pid if started and _started(pid) == started.strip() else None
+        return 0, State.GONE
+    return pid, state_of(pid, start)
 
 
 class NodeLauncher:
-    """Forks nodes from one process. Create it early: it imports their modules in the background.
+    """Starts nodes from one process. Create it early: it imports their modules in the background.
 
     Examples
     --------
@@ -75,7 +89,7 @@ class NodeLauncher:
     def __exit__(self, *_: object) -> None:
         """Stop the launcher's process. The nodes keep running."""
         if self._has_orders:
-            # Let the launcher write the pid file of every node that it has forked.
+            # Let the launcher write the pid file of every node that it has started.
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(STOP_SECONDS)
         self._process.kill()
@@ -111,7 +125,7 @@ def start_nodes(network: Network, nodes: Sequence[NodeEntry]) -> None:
 
 def write_pid_file(path: Path, pid: int) -> None:
     """Record the id and the start time of a node's process."""
-    path.write_text(f"{pid} {_started(pid) or ''}")
+    path.write_text(f"{pid} {start_of(pid) or ''}")
 
 
 def stop_nodes(
@@ -119,9 +133,17 @@ def stop_nodes(
 ) -> list[str]:
     """Stop nodes gracefully and in parallel, and wait until all have exited.
 
-    Return the names of the nodes that had to be killed after ``limit_seconds``.
+    Return the names of the nodes that had to be killed after ``limit_seconds``. If a node cannot be looked
+    up, stop the others, keep its pid file, and raise `NetworkError`.
     """
-    pids = {node: pid for node in nodes if (pid := running(network, node)) is not None}
+    pids: dict[NodeEntry, int] = {}
+    unknown: dict[NodeEntry, NetworkError] = {}
+    for node in nodes:
+        try:
+            if (pid := verified_pid(network.pid_file(node))) is not None:
+                pids[node] = pid
+        except NetworkError as error:
+            unknown[node] = error
     for pid in pids.values():
         _send(pid, signal.SIGTERM)
         # A suspended process handles SIGTERM only after it resumes.
@@ -133,7 +155,10 @@ def stop_nodes(
     if still:
         raise NetworkError(f"{', '.join(node.name for node in still)} survived SIGKILL: check the processes")
     for node in nodes:
-        network.pid_file(node).unlink(missing_ok=True)
+        if node not in unknown:
+            network.pid_file(node).unlink(missing_ok=True)
+    if unknown:
+        raise NetworkError("; ".join(map(str, unknown.values())))
     return [node.name for node in late]
 
 
@@ -147,7 +172,7 @@ def kill_node(network: Network, node: NodeEntry) -> None:
 
 def signal_node(network: Network, node: NodeEntry, number: signal.Signals) -> None:
     """Send a signal to a node's process. Raise `NetworkError` if it is not running."""
-    pid = running(network, node)
+    pid = verified_pid(network.pid_file(node))
     if pid is None:
         raise NetworkError(
             f"{node.name} is not running: start it with noria network up --dir {network.folder}"
@@ -185,13 +210,3 @@ def _send(pid: int, number: signal.Signals) -> None:
         os.kill(pid, number)
     except ProcessLookupError:
         return
-
-
-def _started(pid: int) -> str | None:
-    """Return when a process was started, in clock ticks since boot; `None` if it has ended."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return None
-    fields = stat.rpartition(")")[2].split()
-    return None if fields[0] in ("Z", "X") else fields[_STARTED_FIELD]

@@ -1,4 +1,4 @@
-"""The load, memory, disk and sensors of the node's machine. A value that Linux does not offer is None."""
+"""The load, memory, disk and sensors of the node's machine. A value that is not offered is None."""
 
 from __future__ import annotations
 
@@ -12,13 +12,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.node.storage.node_folder import NodeFolder
-from noria.primitives.machine.limits import free_memory_bytes, total_cores, total_memory_bytes
+from noria.primitives.system import sensors
+from noria.primitives.system.limits import free_memory_bytes, total_cores, total_memory_bytes
 from noria.primitives.times import DAY_SECONDS
 
 SAMPLE_SECONDS: Final = 600
 """The shortest time over which the store's growth is measured."""
-_PLAUSIBLE_MILLIDEGREES: Final = range(1, 125_000)
-"""Unconnected sensors report values such as 0 or 127 °C."""
 
 
 class Machine:
@@ -38,10 +37,9 @@ class Machine:
         disk = shutil.disk_usage(self._folder.engine)
         size = self._store_bytes()
         growth = self._growth(size)
-        load = _text(self._root / "proc/loadavg").split()
         return {
             "cores": total_cores(),
-            "load": float(load[0]) if load else None,
+            "load": sensors.load(self._root),
             "memoryBytes": total_memory_bytes(),
             "memoryFreeBytes": free_memory_bytes(self._root),
             "diskBytes": disk.total,
@@ -49,8 +47,8 @@ class Machine:
             "storeBytes": size,
             "growthBytesPerDay": growth,
             "diskDays": disk.free // growth if growth else None,
-            "celsius": self._celsius(),
-            "battery": self._battery(),
+            "celsius": sensors.celsius(self._root),
+            "battery": sensors.battery(self._root),
         }
 
     def _store_bytes(self) -> int:
@@ -75,27 +73,3 @@ class Machine:
         return (
             int(max(size - before, 0) * DAY_SECONDS / (now - then)) if now - then >= SAMPLE_SECONDS else None
         )
-
-    def _celsius(self) -> float | None:
-        readings = map(_text, self._root.glob("sys/class/hwmon/*/temp*_input"))
-        values = [int(text) for text in readings if text.isdecimal() and int(text) in _PLAUSIBLE_MILLIDEGREES]
-        return max(values) / 1000 if values else None
-
-    def _battery(self) -> dict[str, Any] | None:
-        for supply in sorted(self._root.glob("sys/class/power_supply/*")):
-            percent = _text(supply / "capacity")
-            # The battery of a mouse has the scope "Device".
-            if (
-                _text(supply / "type") == "Battery"
-                and _text(supply / "scope") != "Device"
-                and percent.isdecimal()
-            ):
-                return {"percent": int(percent), "charging": _text(supply / "status") != "Discharging"}
-        return None
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace").strip()
-    except OSError:
-        return ""

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import re
 import socket
-import struct
-from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from noria.node.group.errors import GroupError
 from noria.node.lasting_ports import listen_on_free_port
+from noria.primitives.system.interfaces import main_address
 
 EVERYWHERE: Final = "0.0.0.0"
 DIAL_SECONDS: Final = 4.0
-_SIOCGIFADDR: Final = 0x8915
 
 
 def machine_name() -> str:
@@ -27,13 +23,8 @@ def machine_name() -> str:
 
 def own_address() -> str:
     """Return the IPv4 address of the interface with the widest route, or raise `GroupError`."""
-    routes = [line.split() for line in Path("/proc/net/route").read_text().splitlines()[1:]]
-    with socket.socket(type=socket.SOCK_DGRAM) as handle:
-        # Columns 0, 6 and 7 are the interface, the metric and the mask.
-        for route in sorted(routes, key=lambda route: (int(route[7], 16).bit_count(), int(route[6]))):
-            with suppress(OSError):
-                found = fcntl.ioctl(handle, _SIOCGIFADDR, struct.pack("256s", route[0].encode()))
-                return socket.inet_ntoa(found[20:24])
+    if address := main_address():
+        return address
     raise GroupError("this machine has no IPv4 address: connect it to a network, or pass --address")
 
 

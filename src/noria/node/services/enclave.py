@@ -23,7 +23,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import parse_amount
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, pinned
 

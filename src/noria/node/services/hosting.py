@@ -14,7 +14,7 @@ from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system.limits import total_cores
 from noria.work.runtimes import RuntimeProblem, ensure_installed
 
 if TYPE_CHECKING:

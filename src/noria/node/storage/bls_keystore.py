@@ -12,6 +12,7 @@ import msgspec
 
 from noria.primitives.errors import NodeError
 from noria.primitives.keys import BlsSecretKey, InvalidKey
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.text import as_utf8
 
 KEYSTORE_BYTES_MAX: Final = 64 << 10
@@ -88,7 +89,7 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
         with os.fdopen(descriptor, "w") as file:
             json.dump(document, file, indent=2)
             file.flush()
-            os.fsync(file.fileno())
+            sync_descriptor(file.fileno())
     except FileExistsError:
         raise KeystoreError(f"key file {path}: already exists; keys are never overwritten") from None
     except OSError as error:

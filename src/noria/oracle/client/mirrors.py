@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +21,7 @@ from noria.oracle.mirror import MirrorError, read_mirror
 from noria.oracle.terms import FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 
@@ -103,7 +103,7 @@ def remember_mirror(child: KnownChild, feed: Address, address: Address) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("ab", buffering=0) as file:
             file.write(f"0x{feed.hex()} 0x{address.hex()}\n".encode())
-            os.fsync(file.fileno())
+            sync_descriptor(file.fileno())
         sync_folder(path.parent)
     except OSError as error:
         raise MirrorError(f"cannot write {path}: {error.strerror}; fix the file or its folder") from None

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from ipaddress import IPv6Address, ip_address, ip_network
-from pathlib import Path
+from ipaddress import ip_address, ip_network
 from typing import Final
 
 from noria.oracle.fetching.page import FetchError
@@ -48,16 +46,3 @@ def check_addresses(addresses: Sequence[str], own: Iterable[str]) -> None:
             raise FetchError(
                 "address", "the name leads to a private address or to this machine: use a public site"
             )
-
-
-def interface_addresses(tables: Path = Path("/proc/net")) -> list[str]:
-    """Return all addresses of this machine's interfaces, from the kernel's tables."""
-    found: list[str] = []
-    with suppress(OSError):
-        routes = (tables / "fib_trie").read_text("latin-1")
-        found += re.findall(r"-- ([\d.]+)\n(?: +/.*\n)*? +/32 host LOCAL", routes)
-    with suppress(OSError):
-        found += [
-            str(IPv6Address(int(line[:32], 16))) for line in (tables / "if_inet6").read_bytes().splitlines()
-        ]
-    return found

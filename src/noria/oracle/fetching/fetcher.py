@@ -11,7 +11,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, Self
 
 from noria import _core
-from noria.oracle.fetching.addresses import check_addresses, interface_addresses
+from noria.oracle.fetching.addresses import check_addresses
 from noria.oracle.fetching.connections import Connection, KeptConnections, Response
 from noria.oracle.fetching.link import Connector, Link, connect_tcp, open_link
 from noria.oracle.fetching.page import TRUSTED_CONTENT_BYTES_MAX, FetchError, Page, Priority
@@ -27,6 +27,7 @@ from noria.oracle.fetching.target import (
     parse_url,
 )
 from noria.primitives.concurrency.staggered import AllFailed, first_success
+from noria.primitives.system.interfaces import interface_addresses
 
 if TYPE_CHECKING:
     from noria.oracle.fetching.relay import EnclaveRelay, PageEnclave
@@ -275,7 +276,11 @@ class Fetcher:
         addresses = await self._resolver.resolve(host if settings.trusted else f"{host}.", order.priority)
         if not settings.trusted:
             proxy = [] if settings.proxy is None else [settings.proxy.host]
-            check_addresses(addresses, [*self._own_addresses(), *interface_addresses(), *proxy])
+            try:
+                own = [*self._own_addresses(), *interface_addresses(), *proxy]
+            except OSError as error:
+                raise FetchError("address", f"this machine cannot list its addresses: {error}") from None
+            check_addresses(addresses, own)
         # The families take turns, because one of them may not work here.
         families: dict[bool, list[str]] = {}
         for address in dict.fromkeys(addresses):

@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.system.storage import file_system_of
 
 BUSY_SECONDS: Final = 10.0
 """How long a process waits for another one's write."""
 _RETRY_SECONDS: Final = 0.005
 _CREATING: Final = threading.Lock()
-_MOUNTS: Final = Path("/proc/self/mounts")
 _NETWORK_FILE_SYSTEMS: Final = re.compile(
     r"nfs4?|cifs|smb3|smbfs|9p|afs|ceph|lustre|gpfs|beegfs|panfs|wekafs|gfs2|ocfs2|pvfs2|virtiofs|vboxsf"
-    r"|fuse\.(sshfs|glusterfs|ceph-fuse|juicefs|mfs|quobyte|rclone)"
+    r"|afpfs|webdav|macfuse|osxfuse|fuse\.(sshfs|glusterfs|ceph-fuse|juicefs|mfs|quobyte|rclone)"
 )
 
 
@@ -134,6 +134,8 @@ def open_database(
     connection = sqlite3.connect(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False)
     try:
         connection.execute(f"PRAGMA synchronous = {synchronous}")
+        # Only macOS has this stronger flush, and needs it for a power cut.
+        connection.execute("PRAGMA fullfsync = ON")
         _set_journal_mode(connection, "DELETE" if is_on_network(path) else "WAL", busy_seconds)
         if prepare is not None:
             prepare(connection)
@@ -145,19 +147,7 @@ def open_database(
 
 def is_on_network(path: Path) -> bool:
     """Return whether a file, which need not exist, is on a file system that other hosts may share."""
-    try:
-        lines = _MOUNTS.read_bytes().splitlines()
-    except OSError:
-        return False
-    kinds = {}
-    for line in lines:
-        _, point, kind, *_ = line.split(b" ")
-        # The kernel writes spaces as octal escapes. A later mount hides an earlier one at the same place.
-        point = re.sub(rb"\\([0-3][0-7]{2})", lambda match: bytes([int(match[1], 8)]), point)
-        kinds[os.fsdecode(point)] = os.fsdecode(kind)
-    real = Path(os.path.realpath(path))
-    found = next((kinds[str(each)] for each in (real, *real.parents) if str(each) in kinds), "")
-    return _NETWORK_FILE_SYSTEMS.fullmatch(found) is not None
+    return _NETWORK_FILE_SYSTEMS.fullmatch(file_system_of(path)) is not None
 
 
 def _set_journal_mode(connection: sqlite3.Connection, mode: str, busy_seconds: float) -> None:

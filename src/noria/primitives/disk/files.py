@@ -7,6 +7,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, Literal, TypeAlias
 
+from noria.primitives.system.storage import sync_descriptor
+
 PRIVATE: Final = 0o600
 """The mode of a file that only its owner can read."""
 
@@ -39,7 +41,7 @@ def atomic_file(
             yield file
             file.flush()
             if sync != "nothing":
-                os.fsync(file.fileno())
+                sync_descriptor(file.fileno())
         if overwrite:
             partial.replace(path)
         else:
@@ -57,7 +59,7 @@ def sync_folder(folder: Path) -> None:
     """Flush a folder, so that files created in it or renamed into it survive a power loss."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync_descriptor(descriptor)
     finally:
         os.close(descriptor)
 

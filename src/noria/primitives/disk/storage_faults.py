@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import sqlite3
 import tempfile
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.primitives.errors import Error, OperationError
+from noria.primitives.system.storage import allocate
 
 PROBE_BYTES: Final = 1 << 20
 _DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
@@ -60,7 +60,7 @@ def write_problem(folder: Path) -> str | None:
     """
     try:
         with tempfile.TemporaryFile(dir=folder) as probe:
-            os.posix_fallocate(probe.fileno(), 0, PROBE_BYTES)
+            allocate(probe.fileno(), PROBE_BYTES)
     except OSError as error:
         if is_disk_full(error):
             return f"the disk of {folder} is full ({error.strerror}): free some space"

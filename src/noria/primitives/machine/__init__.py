@@ -1,1 +1,1 @@
-"""What this machine gives to jobs: its limits, their priority, and the times at which they may run."""
+"""What this machine gives to jobs: their share, their priority, and the times at which they may run."""

@@ -26,6 +26,7 @@ from typing import Final
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.errors import Error
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.blobs.errors import BlobCorrupt, BlobMissing, BlobTooLarge, UnsafeFolder
 from noria.work.blobs.index import IndexTransaction
@@ -37,6 +38,8 @@ INDEX: Final = "index.sqlite"
 
 _INDEX_FILES: Final = {INDEX + suffix for suffix in ("", "-wal", "-shm", "-journal")}
 _OURS: Final = {"blobs", "partial", "quarantine", "users"} | _INDEX_FILES
+_FINDERS: Final = (".DS_Store", "._")
+"""How the names begin that macOS adds to any folder."""
 _BLOB_NAME: Final = re.compile(r"[0-9a-f]{64}")
 
 
@@ -172,7 +175,7 @@ class BlobFiles:
                 rest = rest[os.write(descriptor, rest) :]
             os.utime(descriptor, ns=(now_ns, now_ns))
             if self._durable and sync:
-                os.fsync(descriptor)
+                sync_descriptor(descriptor)
             yield path
         finally:
             path.unlink(missing_ok=True)
@@ -271,6 +274,7 @@ def _make_private(folder: Path) -> None:
         raise UnsafeFolder(f"{folder} belongs to another user; choose another folder")
     if status.st_mode & 0o077:
         raise UnsafeFolder(f"{folder} is open to other users; chmod 700 {folder}")
-    if unrelated := {entry.name for entry in folder.iterdir()} - _OURS:
+    names = {entry.name for entry in folder.iterdir() if not entry.name.startswith(_FINDERS)}
+    if unrelated := names - _OURS:
         name = ascii(min(unrelated))[:80]
         raise UnsafeFolder(f"{folder} holds {name}, which is not part of a blob store; choose another folder")

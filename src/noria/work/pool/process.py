@@ -22,7 +22,13 @@ from functools import cached_property
 from typing import Final
 
 from noria import _core
-from noria.primitives.machine.priority import RETRY_SECONDS, lower_session
+from noria.primitives.system.workers import (
+    die_first_without_memory,
+    hang_up_event,
+    limit_memory,
+    lower_own_session,
+    peak_memory_bytes,
+)
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Channel, ChannelClosed, Frame
@@ -37,8 +43,6 @@ PROGRESS_SECONDS: Final = 0.1
 PARENT_CHECK_SECONDS: Final = 1.0
 STACK_BYTES: Final = 258 << 20
 """With this much stack, the sandbox need not start a thread for each unit."""
-OUT_OF_MEMORY_SCORE: Final = b"500"
-"""Makes the OOM killer choose a worker before the program that owns the pool."""
 
 
 class _Missing(Exception):
@@ -51,12 +55,11 @@ def main(kind: type[Worker] | None = None) -> None:
     # Each thread has its own niceness, and inherits it at its start.
     os.nice(int(niceness))
     if int(niceness):
-        threading.Thread(target=_lower_session, args=(int(niceness),), daemon=True).start()
+        threading.Thread(target=lower_own_session, args=(int(niceness),), daemon=True).start()
     # The pool handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    with suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:  # noqa: PTH123
-        file.write(OUT_OF_MEMORY_SCORE)
+    die_first_without_memory()
 
     def serve() -> None:
         threading.stack_size(0)
@@ -75,12 +78,6 @@ def main(kind: type[Worker] | None = None) -> None:
     _end_with_pool(int(descriptor), int(pool))
 
 
-def _lower_session(niceness: int) -> None:
-    with suppress(OSError), open("/proc/self/autogroup", "wb") as file:  # noqa: PTH123
-        while not lower_session(file.fileno(), niceness):
-            time.sleep(RETRY_SECONDS)
-
-
 def _end_with_pool(descriptor: int, pool: int) -> None:
     """Exit this process as soon as its pool is gone.
 
@@ -88,7 +85,7 @@ def _end_with_pool(descriptor: int, pool: int) -> None:
     change of parent.
     """
     poll = select.poll()
-    poll.register(descriptor, getattr(select, "POLLRDHUP", select.POLLHUP))
+    poll.register(descriptor, hang_up_event())
     while not poll.poll(PARENT_CHECK_SECONDS * 1000) and os.getppid() == pool:
         pass
     os._exit(0)
@@ -122,7 +119,7 @@ class Worker:
 
     def limit_memory(self) -> None:
         """Allow a unit's memory, the prompt cache and a context, whose buffers grow by quarters."""
-        _limit_memory(self.memory_bytes + self.prompt_bytes + self.context_bytes * 5 // 4)
+        limit_memory(self.memory_bytes + self.prompt_bytes + self.context_bytes * 5 // 4)
 
     def serve(self) -> None:
         """Answer one request after another."""
@@ -161,7 +158,7 @@ class Worker:
         if program is None:
             program, compiled = self.load(program_id, os.fsdecode(path), blobs, module)
             # Mapped weights raise the peak too, and a fresh process would only verify them again.
-            if compiled and not blobs and request.other and _peak_memory_bytes() > self.compiler_bytes:
+            if compiled and not blobs and request.other and peak_memory_bytes() > self.compiler_bytes:
                 return Frame(messages.FRESH)
             self.programs[key] = program
             if len(self.programs) > PROGRAMS_KEPT:
@@ -251,7 +248,7 @@ class Worker:
         reporter = threading.Thread(target=self.report, args=(stop,))
         reporter.start()
         # The compiler may need more memory than a unit.
-        _limit_memory(None)
+        limit_memory(None)
         try:
             return self.sandbox.load(module, blobs=blobs or None)
         finally:
@@ -317,27 +314,3 @@ def _address_advice(request: Frame) -> str:
 
 def _error_frame(kind: int, message: str, name: str = "") -> Frame:
     return Frame(kind, first=name.encode(), second=message.encode(errors="replace"))
-
-
-def _limit_memory(most: int | None) -> None:
-    """Limit private writable memory.
-
-    An address space limit would not work, because engines reserve far more than they use.
-    """
-    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    soft = hard if most is None else most
-    if hard != resource.RLIM_INFINITY:
-        soft = min(soft, hard)
-    resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))
-
-
-def _peak_memory_bytes() -> int:
-    """Return this process's peak resident memory.
-
-    `ru_maxrss` survives `exec`, so it would include the parent's peak.
-    """
-    with suppress(OSError, ValueError), open("/proc/self/status", "rb") as file:  # noqa: PTH123
-        for line in file:
-            if line.startswith(b"VmHWM:"):
-                return int(line.split()[1]) << 10
-    return 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from noria.primitives.machine.limits import total_memory_bytes
+from noria.primitives.system.limits import total_memory_bytes
 from noria.work.runtimes.catalogue import RuntimePin
 from noria.work.runtimes.errors import InsufficientMemory
 

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from noria._core import Sandbox
 from noria.market.requester.units import WorkUnit
-from noria.primitives.machine.limits import total_memory_bytes
+from noria.primitives.system.limits import total_memory_bytes
 from noria.work.files.source import FolderSource
 from noria.work.pool.prompts import PromptReuse
 from noria.work.units.sealing import JobKey

@@ -29,6 +29,7 @@ from noria.native.outputs import split_result, spooled
 from noria.primitives.disk.databases import Database
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import sync_folder
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
@@ -319,7 +320,7 @@ class OrderBook:
         try:
             if attempt.spool.exists():
                 with attempt.spool.open("rb") as file:
-                    os.fsync(file.fileno())
+                    sync_descriptor(file.fileno())
                 sync_folder(self.spools)
         except OSError as error:
             raise self._failure(error) from None

@@ -9,7 +9,7 @@ import msgspec
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.sponsorship import Sponsor
-from noria.node.devnet.processes import read_pid_file
+from noria.node.devnet.processes import verified_pid
 from noria.node.group.invitation import (
     KEY_BYTES,
     PEER_PORT,
@@ -31,6 +31,7 @@ from noria.operate.miner.folder import (
 )
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.system.processes import may_work_in
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Wei
 
@@ -203,12 +204,9 @@ def load_state(folder: Path) -> NodeState:
 
 def running_pid(folder: Path) -> int | None:
     """Return the process id of the folder's node, or None if it is not running."""
-    pid = read_pid_file(folder / PID)
-    try:
-        # The pid file in a copied folder names the original's process.
-        return pid if pid is not None and folder.samefile(f"/proc/{pid}/cwd") else None
-    except OSError:
-        return None
+    pid = verified_pid(folder / PID)
+    # The pid file in a copied folder names the original's process.
+    return pid if pid is not None and may_work_in(pid, folder) else None
 
 
 def command_for(verb: str, folder: Path) -> str:

@@ -1,25 +1,36 @@
-"""The cores and the memory that this process may use.
+"""The cores, the memory and the open files that this process may use.
 
-Slurm, systemd and containers set their limits on the process's cgroup or on one of its parents. Each function
-takes the folder that holds ``proc`` and ``sys``.
+Slurm, systemd and containers set their limits on the process's cgroup or on one of its parents. `root` is
+the folder that holds ``proc`` and ``sys``.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import resource
+import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from noria.primitives.system import is_linux, is_macos
+from noria.primitives.system.commands import output_of
+
 ROOT: Final = Path("/")
+FREE_MEMORY_SECONDS: Final = 2.0
+MAC_OPEN_FILES: Final = 10_240
+"""``OPEN_MAX``, above which some versions of macOS refuse a limit."""
 _MEMBERSHIP: Final = re.compile(r"^\d+:([^:\n]*):(/.*)$", re.MULTILINE)
 _MOUNT: Final = re.compile(r"^\S+ \S+ \S+ (\S+) /(\S*) .* - (cgroup2?) \S* (\S+)$", re.MULTILINE)
 
 
 def total_cores(root: Path = ROOT) -> int:
     """Return the whole cores within this process's affinity and CPU quotas, but at least one."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cores = os.cpu_count() or 1
+    if sys.platform == "linux":
+        cores = len(os.sched_getaffinity(0))
     for group in _groups("cpu", root):
         quota = _number(group / "cpu.max") or _number(group / "cpu.cfs_quota_us")
         period = _number(group / "cpu.max", r"\S+ ") or _number(group / "cpu.cfs_period_us")
@@ -36,6 +47,9 @@ def total_memory_bytes(root: Path = ROOT) -> int:
 
 def free_memory_bytes(root: Path = ROOT) -> int | None:
     """Return the memory that the machine and the cgroups have left, if known. File caches count as free."""
+    if is_macos():
+        percent = output_of("sysctl", "-n", "kern.memorystatus_level", keep_seconds=FREE_MEMORY_SECONDS) or ""
+        return total_memory_bytes() * int(percent) // 100 if percent.strip().isdecimal() else None
     kibibytes = _number(root / "proc/meminfo", r"MemAvailable:\s+")
     if kibibytes is None:
         return None
@@ -44,6 +58,15 @@ def free_memory_bytes(root: Path = ROOT) -> int | None:
         used = _number(group / "memory.stat", "(?:anon|total_rss) ") or 0
         free = min(free, limit - used)
     return max(0, free)
+
+
+def raise_open_files() -> None:
+    """Raise macOS's soft limit of 256 open files, which a node or a client with many peers exceeds."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = MAC_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, MAC_OPEN_FILES)
+    if is_macos() and soft != resource.RLIM_INFINITY and soft < wanted:
+        with suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 def _memory_limits(root: Path) -> Iterator[tuple[Path, int]]:
@@ -55,6 +78,8 @@ def _memory_limits(root: Path) -> Iterator[tuple[Path, int]]:
 
 def _groups(controller: str, root: Path) -> Iterator[Path]:
     """Yield the folders of this process's cgroup and its visible parents, in both versions."""
+    if not is_linux():
+        return
     memberships = _MEMBERSHIP.findall(_text(root / "proc/self/cgroup"))
     paths = {name: PurePosixPath(path) for names, path in memberships for name in names.split(",")}
     for top, place, kind, options in _MOUNT.findall(_text(root / "proc/self/mountinfo")):

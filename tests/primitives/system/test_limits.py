@@ -2,7 +2,7 @@
 
 import pytest
 
-from noria.primitives.machine.limits import free_memory_bytes, total_cores, total_memory_bytes
+from noria.primitives.system.limits import free_memory_bytes, total_cores, total_memory_bytes
 
 MIB = 1 << 20
 V2 = "30 23 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw,nsdelegate"

@@ -1,0 +1,179 @@
+"""Looks up processes: whether they live, when they started, and what they use.
+
+An id and a start time identify a process, because ids are reused. A process that cannot be looked up may
+well be running, so never treat `State.UNKNOWN` as `State.GONE`.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+import time
+from collections.abc import Collection
+from contextlib import suppress
+from datetime import UTC, datetime
+from enum import Enum
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from noria.primitives.system import is_macos
+from noria.primitives.system.clock import uptime_seconds
+from noria.primitives.system.commands import output_of
+
+ENDED: Final = 0
+UNKNOWN_START: Final = -1
+"""Answers of `start_of`. Journals and pid files store them."""
+PS_SECONDS: Final = 0.5
+"""The least time between two equal questions to ``ps``."""
+_MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_PS_START: Final = re.compile(r"\s*\S+ +\w{3} (\w{3}) +(\d+) (\d+):(\d+):(\d+) (\d{4})\s*")
+# macOS prints minutes:seconds.hundredths, and procps [days-]hours:minutes:seconds.
+_PS_USAGE: Final = re.compile(r"^ *(\d+) +(?:(\d+)-)?(?:(\d+):)?(\d+):(\d+(?:\.\d+)?) +(\d+) *$", re.M)
+# Places in /proc/PID/stat, counted after the command's name.
+_STATE: Final = 0
+_USER_TICKS: Final = 11
+_SYSTEM_TICKS: Final = 12
+_START_TICKS: Final = 19
+_RESIDENT_PAGES: Final = 21
+
+
+class State(Enum):
+    """What is known of a process. A zombie is gone."""
+
+    ALIVE = "alive"
+    GONE = "gone"
+    UNKNOWN = "unknown"
+
+
+class Usage(NamedTuple):
+    """A process's user and system time so far, and its present memory."""
+
+    processor_seconds: float
+    resident_bytes: int
+
+
+def state_of(pid: int, start: int) -> State:
+    """Return the state of the process for which `start_of` gave `start`."""
+    if start == ENDED or (found := start_of(pid)) == ENDED:
+        return State.GONE
+    if UNKNOWN_START in (start, found):
+        return State.UNKNOWN
+    return State.ALIVE if found == start else State.GONE
+
+
+def start_of(pid: int) -> int:
+    """Return a process's start time, `ENDED` or `UNKNOWN_START`.
+
+    The time is in clock ticks since the boot on Linux, and in Unix seconds on macOS.
+    """
+    if not _exists(pid):
+        return ENDED
+    start = _start_from_ps(pid) if is_macos() else _start_from_proc(pid)
+    return ENDED if start == UNKNOWN_START and not _exists(pid) else start
+
+
+def own_start_ns() -> int:
+    """Return the Unix time at which this process started, or 0. On macOS it is up to a second early."""
+    start = start_of(os.getpid())
+    if start == UNKNOWN_START:
+        return 0
+    if is_macos():
+        return start * 10**9
+    age_seconds = uptime_seconds() - (start + 1) / os.sysconf("SC_CLK_TCK")
+    return time.time_ns() - int(age_seconds * 10**9)
+
+
+def may_work_in(pid: int, folder: Path) -> bool:
+    """Return False if a living process is known to have another working folder, or none any more."""
+    if is_macos():
+        return True
+    try:
+        return folder.samefile(f"/proc/{pid}/cwd")
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | ProcessLookupError)
+
+
+def usage_of(pids: Collection[int]) -> dict[int, Usage] | None:
+    """Return the usage of those processes that still exist, or None if the system does not answer.
+
+    On macOS this runs ``ps``, so call it in a thread, and at most once in `usage_poll_seconds`.
+    """
+    if is_macos():
+        return _usage_from_ps(pids) if pids else {}
+    found = {}
+    for pid in pids:
+        if fields := _stat_fields(pid):
+            seconds = (int(fields[_USER_TICKS]) + int(fields[_SYSTEM_TICKS])) / os.sysconf("SC_CLK_TCK")
+            found[pid] = Usage(seconds, int(fields[_RESIDENT_PAGES]) * os.sysconf("SC_PAGE_SIZE"))
+        elif _exists(pid):
+            return None
+    return found
+
+
+def usage_poll_seconds() -> float:
+    """Return the pause between two calls of `usage_of` that costs little on this system."""
+    return PS_SECONDS if is_macos() else 0.05
+
+
+def parse_ps_start(text: str) -> int:
+    """Read the columns ``stat`` and ``lstart``, as in ``Ss   Mon Dec  7 09:05:01 2026``."""
+    if text.lstrip().startswith(("Z", "X")):
+        return ENDED
+    if found := _PS_START.fullmatch(text):
+        day, hour, minute, second, year = map(int, found.groups()[1:])
+        with suppress(ValueError):
+            month = _MONTHS.index(found[1]) + 1
+            seconds = int(datetime(year, month, day, hour, minute, second, tzinfo=UTC).timestamp())
+            return seconds if seconds > 0 else UNKNOWN_START
+    return UNKNOWN_START
+
+
+def parse_ps_usage(text: str) -> dict[int, Usage]:
+    """Read the columns ``pid``, ``time`` and ``rss``, which is in KiB."""
+    found = {}
+    for pid, days, hours, minutes, seconds, kibibytes in _PS_USAGE.findall(text):
+        whole_minutes = (int(days or 0) * 24 + int(hours or 0)) * 60 + int(minutes)
+        found[int(pid)] = Usage(whole_minutes * 60 + float(seconds), int(kibibytes) << 10)
+    return found
+
+
+def _exists(pid: int) -> bool:
+    if pid <= 0:
+        return False
+    try:
+        os.kill(pid, 0)
+    except (ProcessLookupError, OverflowError):
+        return False
+    except OSError:
+        return True
+    return True
+
+
+def _start_from_ps(pid: int) -> int:
+    keep_seconds = math.inf if pid == os.getpid() else PS_SECONDS
+    # Each column needs its own -o, because BSD's ps takes all that follows "=" for the heading.
+    text = output_of("ps", "-o", "stat=", "-o", "lstart=", "-p", str(pid), keep_seconds=keep_seconds)
+    return parse_ps_start(text or "")
+
+
+def _usage_from_ps(pids: Collection[int]) -> dict[int, Usage] | None:
+    text = output_of("ps", "-o", "pid=", "-o", "time=", "-o", "rss=", "-p", ",".join(map(str, pids)))
+    return parse_ps_usage(text or "") or None
+
+
+def _start_from_proc(pid: int) -> int:
+    if not (fields := _stat_fields(pid)):
+        return UNKNOWN_START
+    if fields[_STATE] in (b"Z", b"X"):
+        return ENDED
+    # Some emulations of Linux give every process the start time 0.
+    return int(fields[_START_TICKS]) or UNKNOWN_START
+
+
+def _stat_fields(pid: int) -> list[bytes]:
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
+        return []
+    return fields if len(fields) > _RESIDENT_PAGES else []
