@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -15,6 +14,7 @@ from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.snapshot import RESERVED
+from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
@@ -154,31 +154,32 @@ class UnitFolder:
         """Return whether ``--output-dir`` lacks one of the files that an earlier run has received."""
         folder = self._output_dir
         saved = saved_names(map(self._name, names)).values()
-        return folder is not None and not all(os.path.lexists(folder.path / name) for name in saved)
+        return folder is not None and not all(map(folder.has, saved))
 
     def _name(self, name: str, below: str = "") -> str:
         name = f"{below}/{name}" if below else name
-        if self._output and f"{name}/".startswith(f"{self._output}/"):
-            return self._output + RENAMED + name.removeprefix(self._output)
+        start = "/".join(name.split("/")[: self._output.count("/") + 1])
+        if self._output_dir is not None and are_one(self._output_dir.path, start, self._output):
+            return start + RENAMED + name.removeprefix(start)
         return name
 
     def _write_to(
         self, folder: OutputFolder, output: Path | None, receipts: Path | None, script: Path | None
     ) -> None:
         for path, what in ((script and script.parent, "the script"), (receipts, "the --receipts")):
-            if path is not None and _real(path).is_relative_to(folder.path):
+            if path is not None and _below(path, folder.path) is not None:
                 raise BadArgument(
                     f"--output-dir {folder.path} holds {what}, and returned files must not mix with these: "
                     "choose a folder of its own, such as results"
                 )
-        if output is not None and _real(output).is_relative_to(folder.path):
-            self._output = _real(output).relative_to(folder.path).as_posix()
+        if output is not None:
+            self._output = _below(output, folder.path) or ""
         self._output_dir = folder
 
     def _place(self, script: Path) -> None:
         """Give the script its folder in the sandbox, so that paths from ``__file__`` work as here."""
-        parent = _real(script.parent)
-        current = Path.cwd()
+        parent = real_path(script.parent)
+        current = real_path(".")
         parts = parent.relative_to(current).parts if parent.is_relative_to(current) else None
         is_inside = parts is not None and not set(parts[:1]) & set(RESERVED)
         name = "".join(f"{part}/" for part in parts or ()) if is_inside else f"{ELSEWHERE}/"
@@ -219,12 +220,17 @@ def _refuse_changing(names: Sequence[str], outputs: Mapping[str, Path | None]) -
     """Refuse outputs among the files. They would change the units, so that the command could not resume."""
     for option, path in outputs.items():
         for name in filter(None, names):
-            if path is not None and _real(path).is_relative_to(_real(name)):
+            if path is not None and real_path(path).is_relative_to(real_path(name)):
                 raise BadArgument(
                     f"{option} {path} is a part of --files {name}, so the results would change the input: "
                     "write them elsewhere, or name only the data with --files"
                 )
 
 
-def _real(path: str | Path) -> Path:
-    return Path(os.path.realpath(path))
+def _below(path: Path, folder: Path) -> str | None:
+    """Return a path from a real folder, or None if it lies outside. Neither need exist yet."""
+    parts = real_path(path).parts
+    count = len(folder.parts)
+    if not are_one(folder, "/".join(parts[1:count]), "/".join(folder.parts[1:])):
+        return None
+    return "/".join(parts[count:])

@@ -10,9 +10,10 @@ from pathlib import Path
 from noria.batch.reporting import Reporter
 from noria.client.files.errors import FileNotSent
 from noria.client.files.lookups import CALLS_MAX, patterns_of, surprises
-from noria.client.files.missing import Search
+from noria.client.files.missing import RESPELL, Search
 from noria.client.files.sought import Sought
 from noria.client.files.survey import survey
+from noria.primitives.errors import BadArgument
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script
@@ -20,7 +21,13 @@ from noria.work.files.source import FolderSource
 
 
 class ScriptLookups:
-    """Checks a script at `path`, and the arguments of its first calls. Each warning comes only once."""
+    """Checks a script at `path`, and the arguments of its first calls. Each warning comes only once.
+
+    Raises
+    ------
+    BadArgument
+        If the script names one of its files by a spelling that works only on this disk.
+    """
 
     def __init__(self, script: Script, path: Path, source: FolderSource | None, reporter: Reporter) -> None:
         self._reporter = reporter
@@ -39,6 +46,11 @@ class ScriptLookups:
             ]
             self._names |= names
             self._sought.add_script(body, os.path.relpath(path.parent / file))
+            search = Search(source)
+            if misspelt := search.misspelt(self._sought.needed):
+                raise BadArgument(
+                    f"{path.name} will not find {misspelt!r}: {search.cause(misspelt)}; {RESPELL}"
+                )
             self._warn(texts)
 
     def check(self, values: Iterable[object]) -> None:
@@ -49,8 +61,11 @@ class ScriptLookups:
 
     def _warn(self, texts: list[str]) -> None:
         found = surprises(self._names, texts, self._sought, self._source)
-        if missing := Search(self._source).here(patterns_of(self._sought, texts)):
-            found[FileNotSent] = f"looks for files, and will not find {missing!r}: name it with --files"
+        search = Search(self._source)
+        if missing := search.here(patterns_of(self._sought, texts)):
+            cause = search.cause(missing)
+            remedy = f"{cause}; {RESPELL}" if cause else "name it with --files"
+            found[FileNotSent] = f"looks for files, and will not find {missing!r}: {remedy}"
         for category, text in found.items():
             if category not in self._warned:
                 self._warned.add(category)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.batch.unit_io import STDIO, file_writer
+from noria.client.files.spellings import Spellings, are_one, contrast, folded
 from noria.primitives.errors import BadArgument
 
 SUFFIX: Final = ".out"
@@ -54,15 +55,20 @@ def plan_tasks(
             raise BadArgument(f"{len(inputs)} inputs need separate output files: pass --output-dir FOLDER")
         with nullcontext() if output is None else file_writer(output):
             return [ProgramTask(inputs[0] if inputs else None, output)]
-    files = {path.resolve() for path in paths}
+    spellings = Spellings()
+    files = {spellings.path(path.resolve()) for path in paths}
+    taken: dict[str, list[str]] = {}
     tasks: list[ProgramTask] = []
     for name in inputs:
         target = folder / (("stdin" if name == STDIO else Path(name).name) + SUFFIX)
-        if any(task.output == target for task in tasks):
+        alike = taken.setdefault(folded(target.name), [])
+        if other := next((each for each in alike if are_one(folder, each, target.name)), None):
+            cause = f" ({contrast(target.name, other)})" * (other != target.name)
             raise BadArgument(
-                f"--output-dir {folder}: several outputs would be written to {target}: rename an input"
+                f"--output-dir {folder}: several outputs would be written to {target}{cause}: rename an input"
             )
-        if target.resolve() in files:
+        alike.append(target.name)
+        if spellings.path(target.resolve()) in files:
             raise BadArgument(
                 f"--output-dir {folder}: {target} is an input and would be overwritten: choose another folder"
             )

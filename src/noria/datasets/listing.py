@@ -10,6 +10,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from noria.client.files.snapshot import RESERVED
+from noria.client.files.spellings import taken_for
 from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
@@ -79,8 +80,10 @@ class Listing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return published
 
     def write_sample(self, folder: Path) -> None:
-        """Write the sample's files into an empty folder, or raise `OSError`."""
+        """Write the sample's files into an empty folder, or raise `OSError` or `DataError`."""
         for name, data in self.sample.items():
+            if clash := taken_for(folder, name):
+                raise DataError(f"the sample does not fit in {folder}: {clash}; set TMPDIR to another disk")
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             with (folder / name).open("xb") as file:
                 file.write(data)

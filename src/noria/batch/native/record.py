@@ -95,7 +95,7 @@ def opened_record(output_dir: Path, command: Sequence[str], files_id: bytes) -> 
         run = _Run(earlier.id if earlier else os.urandom(16), tuple(command), files_id)
         if run != earlier:
             # A command that has only failed may be corrected.
-            endings = (_read(path, Ending) for path in lines.iterdir() if not path.suffix)
+            endings = (_read(path, Ending) for path in lines.iterdir() if "." not in path.name)
             if any(ending and ending.error is None for ending in endings):
                 raise BadArgument(
                     f"{output_dir} has results {_difference(earlier, run)}: undo the change to resume, or "

@@ -15,6 +15,7 @@ from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.lookups import Lookups
 from noria.client.files.output import Content, OutputFolder, expanded
 from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees
+from noria.client.files.spellings import real_path
 from noria.client.files.trees import Tree
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job
@@ -107,7 +108,7 @@ class ExecutorFiles:
         """Whether the output folder lies among ``files=``."""
         output = self.output
         return output is not None and any(
-            output.path.is_relative_to(self._base / name) for name in self._names
+            output.path.is_relative_to(real_path(self._base / name)) for name in self._names
         )
 
     def snapshot(self) -> Snapshot:
@@ -286,7 +287,7 @@ def _relative(name: AnyPath, base: Path) -> Path:
         raise ValueError(f"files= names {os.fspath(name)!r}, which does not exist in {base}")
     if not path.is_relative_to(base):
         # A shell's name for the current folder may lead through a link.
-        if alias := next((each for each in path.parents if each.resolve() == base), None):
+        if alias := next((each for each in path.parents if real_path(each) == real_path(base)), None):
             return path.relative_to(alias)
         raise ValueError(
             f"files= names {os.fspath(name)!r}, which is outside the current folder {base}: move it there, "

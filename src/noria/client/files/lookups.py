@@ -21,8 +21,8 @@ from types import FunctionType
 from typing import Any, Final, NamedTuple
 
 from noria.client.files.arguments import NUMBERED, paths_in
-from noria.client.files.errors import FileNotSent, FileNotWritten
-from noria.client.files.missing import Search
+from noria.client.files.errors import FileNotSent, FileNotWritten, refusal
+from noria.client.files.missing import RESPELL, Search
 from noria.client.files.path_values import ANY
 from noria.client.files.sought import LOOKUPS, Sought, may_use_files
 from noria.client.files.survey import Survey, is_own, survey
@@ -104,7 +104,13 @@ class Lookups:
         named: Mapping[str, object],
         source: FolderSource | None,
     ) -> Review:
-        """Warn of what is known before a call of this `kind` runs, and return the check for its end."""
+        """Warn of what is known before a call of this `kind` runs, and return the check for its end.
+
+        Raises
+        ------
+        CannotTravel
+            If the code names one of the call's files by a spelling that works only on this disk.
+        """
         name = getattr(function, "__qualname__", "the function")
         call = _Call(function, positional, named)
         # A library's function, such as Dask's, may bring another function of the user in each call.
@@ -117,8 +123,9 @@ class Lookups:
             name = helpers[0].__qualname__
             kind = kind, *(one.__code__ for one in helpers)
         if self._checked[kind] < CALLS_MAX:
+            problems = self._warnings(call, kind, found, source)
             self._checked[kind] += 1
-            for category, text in self._warnings(call, kind, found, source).items():
+            for category, text in problems.items():
                 if self._is_first(kind, category):
                     warnings.warn(f"{name} {text}", category, stacklevel=1)
         is_read = kind in self._looking and not self._is_native
@@ -132,6 +139,10 @@ class Lookups:
         self, call: _Call, kind: Hashable, found: Survey, source: FolderSource | None
     ) -> dict[type[Warning], str]:
         sought = self._sought(call, kind, found)
+        search = Search(source)
+        if misspelt := Search(source).misspelt(sought.needed):
+            self._large.pop(kind, None)
+            raise refusal(misspelt, search.cause(misspelt), RESPELL)
         if sought.patterns or sought.is_unsure:
             self._looking.add(kind)
         problems = surprises(found.names, [*found.texts, *found.strings], sought, source)
@@ -144,8 +155,8 @@ class Lookups:
                 f"uses {min(around)}, but gets a path as {str(moved)!r}, without its folders and neighbours: "
                 "pass a relative path below the current folder, which keeps its name"
             )
-        elif missing := Search(source).here(patterns_of(sought, [*found.strings, *found.texts]), [*_OUTPUTS]):
-            problems[FileNotSent] = STAYS.format(missing)
+        elif missing := search.here(patterns_of(sought, [*found.strings, *found.texts]), [*_OUTPUTS]):
+            problems[FileNotSent] = _not_found(search, missing)
         return problems
 
     def _sought(self, call: _Call, kind: Hashable, found: Survey) -> Sought:
@@ -209,12 +220,17 @@ class Lookups:
             if is_near and (missing := search.saved([*patterns, *vague], folder, own)):
                 return WRITTEN.format(missing)
         missing = search.here(patterns, outputs)
-        return missing and STAYS.format(missing)
+        return missing and _not_found(search, missing)
 
     def _is_first(self, kind: Hashable, category: type[Warning]) -> bool:
         is_first = (kind, category) not in self._warned
         self._warned.add((kind, category))
         return is_first
+
+
+def _not_found(search: Search, path: str) -> str:
+    cause = search.cause(path)
+    return f"will not find {path!r}: {cause}; {RESPELL}" if cause else STAYS.format(path)
 
 
 def _is_below_current(folder: Path) -> bool:

@@ -6,7 +6,7 @@ import os
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from fnmatch import fnmatchcase
 from functools import cached_property
 from itertools import islice
@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from noria.client.files.output import expanded
+from noria.client.files.spellings import Spellings, contrast, folded
 from noria.work.files.source import FolderSource
 
 SYSTEM: Final = re.compile(r"/+((usr|s?bin|lib\d*|proc|sys|dev|\.noria)(/|\Z)|(tmp/?)?[*/]*\Z)|[./]*\Z")
@@ -26,6 +27,7 @@ ENTRIES_MAX: Final = 20_000
 STEPS_MAX: Final = 100_000
 """Number of comparisons with known names in one search."""
 PARTS_MAX: Final = 32
+RESPELL: Final = "use one spelling in the code and for the file"
 
 
 class Search:
@@ -35,15 +37,22 @@ class Search:
         self._source = source
         self._entries_left = ENTRIES_MAX * may_list
         self._steps_left = STEPS_MAX
+        self._spellings = Spellings()
 
     def here(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> str:
         """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
-        for pattern in _usable(patterns):
-            whole = expanded(pattern)
-            root = "/" if whole.startswith("/") else ""
-            for path in self._matches(root, _parts(whole), skipped):
-                if path not in self._sent:
-                    return path
+        return next(self._unsent(patterns, skipped), "")
+
+    def misspelt(self, patterns: Iterable[str]) -> str:
+        """Return a file that the call gets, but seeks by a spelling that works only on this disk."""
+        paths = self._unsent(patterns, ()) if self._source else ()
+        return next((path for path in paths if self.cause(path) and os.path.isfile(path)), "")  # noqa: PTH113
+
+    def cause(self, path: str) -> str:
+        """Explain a missing path that the call gets in another spelling. Return nothing for any other."""
+        for other in self._sent_by_folded.get(folded(path), ()):
+            if self._spellings.path(Path(path)) == self._spellings.path(Path(other)):
+                return f"{contrast(path, other)}, but a call gets only the second"
         return ""
 
     def saved(self, patterns: Iterable[str], folder: Path, own: Collection[str]) -> str:
@@ -67,6 +76,14 @@ class Search:
                 return found
         return ""
 
+    def _unsent(self, patterns: Iterable[str], skipped: Collection[Path]) -> Iterator[str]:
+        for pattern in _usable(patterns):
+            whole = expanded(pattern)
+            root = "/" if whole.startswith("/") else ""
+            yield from (
+                path for path in self._matches(root, _parts(whole), skipped) if path not in self._sent
+            )
+
     def _fits(self, names: Sequence[str], parts: Sequence[str]) -> bool:
         self._steps_left -= 1
         if not names or not parts or self._steps_left < 0:
@@ -83,6 +100,13 @@ class Search:
     def _sent(self) -> set[str]:
         paths = [PurePosixPath(entry.path) for entry in self._source.folder.entries] if self._source else []
         return {str(each) for path in paths for each in (path, *path.parents)}
+
+    @cached_property
+    def _sent_by_folded(self) -> dict[str, list[str]]:
+        found: dict[str, list[str]] = {}
+        for path in sorted(self._sent):
+            found.setdefault(folded(path), []).append(path)
+        return found
 
     def _matches(self, folder: str, parts: Sequence[str], skipped: Collection[Path]) -> Iterator[str]:
         """Yield the paths that match below a folder, whose name is empty or ends with a slash."""
@@ -106,6 +130,20 @@ class Search:
             hidden = {one.name for one in skipped if one.parent == Path(folder).absolute()}
             return sorted(name for name in names if _is_listed(name, part) and name not in hidden)
         return []
+
+
+@contextmanager
+def spelling_noted(source: FolderSource | None) -> Iterator[None]:
+    """Add the cause to a call's `FileNotFoundError` for a spelling that works only on this disk."""
+    try:
+        yield
+    except FileNotFoundError as error:
+        name = error.filename
+        if isinstance(name, str | PurePosixPath) and (
+            cause := Search(source).cause(posixpath.normpath(name))
+        ):
+            error.add_note(f"The file was sent: {cause}; {RESPELL}")
+        raise
 
 
 def _usable(patterns: Iterable[str]) -> Iterator[str]:

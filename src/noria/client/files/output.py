@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import stat
 import sys
@@ -16,7 +17,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.arguments import NUMBERED
 from noria.client.files.errors import FileNotWritten
+from noria.client.files.spellings import Spellings, contrast, real_path, stored_as
 from noria.client.job.warnings import MachineTrouble, warn_of_job
+from noria.primitives.system.storage import sync_descriptor
 from noria.work.functions import MalformedResult
 
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyw", ".pyd", ".pth", ".so")
@@ -61,17 +64,18 @@ class OutputFolder:
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        self.path = Path(os.path.realpath(expanded(path)))
+        self.path = real_path(expanded(path))
         self.is_full = False
         self._lock = threading.Lock()
         self._abandoned = threading.Event()
+        self._spellings = Spellings()
         guarded: dict[str, Sequence[str | Path]] = {
             "the current folder": ["."],
             "the home folder": [Path.home()],
             "a part of sys.path": sys.path,
         }
         for name, folders in guarded.items():
-            if any(Path(os.path.realpath(folder)).is_relative_to(self.path) for folder in folders):
+            if any(real_path(folder).is_relative_to(self.path) for folder in folders):
                 raise ValueError(
                     f"output {os.fspath(path)!r} is or holds {name}, where a returned file could be run as "
                     'code: choose a folder of its own, such as "results"'
@@ -92,7 +96,8 @@ class OutputFolder:
         MalformedResult
             If a path crosses a link. Nothing is written then.
         FileExistsError
-            If a file differs from an existing one. All files are written, that one as ``NAME.UNIT``.
+            If a file differs from an existing one, or the disk takes its name for another. All files are
+            written, that one as ``NAME.UNIT``.
         OSError
             If the disk stays full, or fails otherwise.
         """
@@ -103,7 +108,9 @@ class OutputFolder:
         with self._lock:
             for name in wanted.values():
                 self._refuse_links(name)
-            saved = {path: self._write_patiently(path, files[name], suffix) for name, path in wanted.items()}
+            saved = [
+                (path, self._write_patiently(path, files[name], suffix)) for name, path in wanted.items()
+            ]
         if moved := {name for name in hidden if name.startswith(f"{NUMBERED}/")}:
             warn_of_job(
                 f"files such as {min(moved)!r} are not written to {self.path}, because the call wrote them "
@@ -122,14 +129,30 @@ class OutputFolder:
                 f"{self.path}",
                 FileNotWritten,
             )
-        if clashes := [(name, other) for name, other in saved.items() if name != other]:
+        if clashes := [(name, other) for name, other in saved if name != other]:
             name, other = clashes[0]
             more = f", and so it is with {len(clashes) - 1:,} more files" * (len(clashes) > 1)
+            if (there := self.spelling(name)) != name:
+                raise FileExistsError(
+                    f"{contrast(name, there)}, so the call's file is saved as {str(self.path / other)!r}"
+                    f"{more}; use names that differ in more than that, or an output folder on another disk"
+                )
             raise FileExistsError(
                 f"the call's file differs from the existing {str(self.path / name)!r}, so it is saved as "
                 f"{str(self.path / other)!r}{more}; give each call its own file names, or use an empty "
                 "output folder"
             )
+
+    def spelling(self, name: str) -> str:
+        """Return a path below the folder with the names of the other entries that the disk takes it for."""
+        parts: list[str] = []
+        for part in name.split("/"):
+            parts.append(self._entry(self.path.joinpath(*parts), part))
+        return "/".join(parts)
+
+    def has(self, name: str) -> bool:
+        """Return whether a path exists below the folder in this very spelling."""
+        return os.path.lexists(self.path / name) and self.spelling(name) == name
 
     def set_aside(self, name: str, unit: bytes) -> None:
         """Rename the file of an earlier unit to ``NAME.UNIT``, or to a random suffix if that is taken."""
@@ -141,6 +164,10 @@ class OutputFolder:
                     unit = os.urandom(UNIT_DIGITS)
                 with suppress(FileNotFoundError):
                     os.unlink(last, dir_fd=folder)
+
+    def _entry(self, place: Path, name: str) -> str:
+        listed = self._spellings.listed(place, name)
+        return name if listed == name or listed == stored_as(place, name) else listed
 
     def _refuse_links(self, name: str) -> None:
         place = self.path
@@ -159,7 +186,8 @@ class OutputFolder:
             while True:
                 try:
                     with self._parent(name, suffix) as (folder, parts):
-                        return "/".join([*parts, _save(folder, name.rpartition("/")[2], data, suffix)])
+                        names = _candidates(name.rpartition("/")[2], suffix)
+                        return "/".join([*parts, self._save(folder, self.path.joinpath(*parts), names, data)])
                 except OSError as error:
                     error.add_note(f"The call ended, but its file {name!r} cannot be written to {self.path}")
                     if error.errno not in FULL or self._abandoned.is_set():
@@ -178,14 +206,10 @@ class OutputFolder:
         """Open a file's folder step by step, so that no link can slip in. Yield it and its names."""
         self.path.mkdir(parents=True, exist_ok=True)
         folder = os.open(self.path, DIRECTORY | os.O_NOFOLLOW)
-        parts = []
+        parts: list[str] = []
         try:
-            for part in name.split("/")[:-1]:
-                with suppress(FileNotFoundError):
-                    if not stat.S_ISDIR(os.lstat(part, dir_fd=folder).st_mode):
-                        part = _suffixed(part, suffix)
-                with suppress(FileExistsError):
-                    os.mkdir(part, dir_fd=folder)
+            for wanted in name.split("/")[:-1]:
+                part = self._make_folder(folder, self.path.joinpath(*parts), _candidates(wanted, suffix))
                 outer = folder
                 folder = os.open(part, DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
                 os.close(outer)
@@ -193,6 +217,42 @@ class OutputFolder:
             yield folder, parts
         finally:
             os.close(folder)
+
+    def _make_folder(self, folder: int, place: Path, names: Sequence[str]) -> str:
+        """Return the first of the names that is a folder, or can become one. `folder` is `place`, opened."""
+        for name in names:
+            with suppress(FileExistsError):
+                os.mkdir(name, dir_fd=folder)
+                self._spellings.note(place, name)
+                return name
+            if stat.S_ISDIR(os.lstat(name, dir_fd=folder).st_mode) and self._entry(place, name) == name:
+                return name
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), names[-1])
+
+    def _save(self, folder: int, place: Path, names: Sequence[str], data: Streamed) -> str:
+        """Create a file atomically unless an equal one exists, and return the name under which it lies."""
+
+        def is_saved(name: str) -> bool:
+            return _holds(folder, name, data) and self._entry(place, name) == name
+
+        if is_saved(names[0]):
+            return names[0]
+        partial = f".noria-{os.urandom(8).hex()}.partial"
+        try:
+            with os.fdopen(_create(folder, partial), "wb") as file:
+                file.writelines(data.pieces())
+                file.flush()
+                sync_descriptor(file.fileno())
+            for name in names:
+                if _publish(folder, partial, name):
+                    self._spellings.note(place, name)
+                    return name
+                if is_saved(name):
+                    return name
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), names[-1])
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(partial, dir_fd=folder)
 
 
 def saved_names(names: Iterable[str]) -> dict[str, str]:
@@ -212,23 +272,10 @@ def _defused(name: str) -> str:
     return folder + slash + _suffixed(last, ".txt")
 
 
-def _save(folder: int, name: str, data: Streamed, suffix: str) -> str:
-    """Create a file atomically unless an equal one exists, and return the name under which it lies."""
-    if _holds(folder, name, data):
-        return name
-    partial = f".noria-{os.urandom(8).hex()}.partial"
-    try:
-        with os.fdopen(_create(folder, partial), "wb") as file:
-            file.writelines(data.pieces())
-            file.flush()
-            os.fsync(file.fileno())
-        for candidate in (name, _suffixed(name, suffix)):
-            if _publish(folder, partial, candidate) or _holds(folder, candidate, data):
-                return candidate
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), candidate)
-    finally:
-        with suppress(FileNotFoundError):
-            os.unlink(partial, dir_fd=folder)
+def _candidates(name: str, suffix: str) -> list[str]:
+    """Return the names that an entry tries in turn. The last is its own among all spellings of the name."""
+    digest = hashlib.sha256(name.encode()).hexdigest()[:UNIT_DIGITS]
+    return [name, _suffixed(name, suffix), _suffixed(name, f"{suffix}-{digest}")]
 
 
 def _create(folder: int, name: str) -> int:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
+from itertools import accumulate
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from noria.client.files.arguments import NUMBERED
 from noria.client.files.errors import refusal
 from noria.client.files.hashing import hash_file, known_chunks
+from noria.client.files.spellings import Spellings, contrast, folded, real_path
 from noria.client.files.trees import LocalFile, Tree, check_size, scan
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.paths import RESERVED_NAMES
@@ -42,12 +44,15 @@ class Snapshot:
         self._trees: dict[Path, Tree] = {}
         self._base = base
         self._bytes_max = bytes_max
+        self._spellings = Spellings()
         self.shared: Mounts = {"/".join(name.parts): scan(name, base, bytes_max) for name in names}
         self._shared_files = _files_of(self.shared)
         self._shared_size = sum(file.size for file in self._shared_files.values())
         if taken := {name.partition("/")[0] for name in self._shared_files}.intersection(RESERVED):
             raise ValueError(f"files= holds {min(taken)!r}, a name that the sandbox uses: rename or move it")
         check_size(", ".join(map(str, names)), len(self._shared_files), self._shared_size, bytes_max)
+        if len(names) > 1:
+            self._refuse_respelled(self.shared, self._shared_names, base)
 
     def mount(self, paths: Iterable[Path]) -> tuple[Mounts, dict[Path, Path]]:
         """Return the trees of a call's paths that exist, and the new names of those that need one."""
@@ -73,6 +78,9 @@ class Snapshot:
                 names[path] = Path("/", name)
             mounts[name] = self._trees[given]
         own = self._own_files(mounts)
+        if own and len(mounts) + len(self.shared) > 1:
+            self._refuse_respelled(mounts, _by_folded(own), current)
+            self._refuse_respelled(mounts, self._shared_names, current)
         size = self._shared_size + sum(file.size for file in own.values())
         what = next(reversed(mounts.values())).path if own else ""
         check_size(what, len(self._shared_files) + len(own), size, self._bytes_max)
@@ -87,6 +95,18 @@ class Snapshot:
     @cached_property
     def _shared_source(self) -> FolderSource:
         return _source(self.shared, self._bytes_max)
+
+    @cached_property
+    def _shared_names(self) -> dict[str, set[str]]:
+        return _by_folded(self._shared_files)
+
+    def _refuse_respelled(self, mounts: Mounts, known: Mapping[str, set[str]], current: Path) -> None:
+        """Refuse a second spelling of a `known` path. A call would get two files, and count both."""
+        for name in (each for top in mounts for each in _steps(top)):
+            for other in sorted(known.get(folded(name), set()) - {name}):
+                if self._spellings.path(current / name) == self._spellings.path(current / other):
+                    reason = f"{contrast(name, other)}, but a call would get both"
+                    raise refusal(name, reason, "spell it in one way in files= and in the arguments")
 
     def _own_files(self, mounts: Mounts) -> dict[str, LocalFile]:
         return {
@@ -120,14 +140,26 @@ def hash_trees(trees: Iterable[Tree], on_reading: OnReading) -> None:
 
 def _refuse_wide(path: Path, current: Path) -> None:
     if os.path.isdir(path):  # noqa: PTH112 - it never raises
-        real = path.resolve()
-        for name, folder in (("current", current), ("home", Path.home().resolve())):
-            if folder.is_relative_to(real):
+        real = real_path(path)
+        for name, folder in (("current", current), ("home", Path.home())):
+            if real_path(folder).is_relative_to(real):
                 raise refusal(
                     path,
                     f"it is or holds the {name} folder, all of which would go to the miners",
                     "name what the calls need with files=[...], or pass str(path) if only the name matters",
                 )
+
+
+def _steps(name: str) -> list[str]:
+    """Return a relative path and those of its folders."""
+    return list(accumulate(name.rstrip("/").split("/"), "{}/{}".format))
+
+
+def _by_folded(names: Iterable[str]) -> dict[str, set[str]]:
+    found: dict[str, set[str]] = {}
+    for step in {step for name in names for step in _steps(name)}:
+        found.setdefault(folded(step), set()).add(step)
+    return found
 
 
 def _files_of(mounts: Mounts) -> dict[str, LocalFile]:

@@ -77,6 +77,12 @@ class Sought:
         """The paths that it writes, and uses in no other way."""
         return self.written - self.read - self.passed
 
+    @property
+    def needed(self) -> list[str]:
+        """The patterns of what it looks for, and of the paths that it reads and does not write itself."""
+        read = sorted(path for path in self.read - self.written if not path.startswith(ANY))
+        return [*self.patterns, *(re.sub(f"{ANY}+", "*", glob.escape(path)) for path in read)]
+
     def add_call(
         self,
         function: object,

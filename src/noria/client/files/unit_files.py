@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
+from noria.client.files.missing import spelling_noted
 from noria.client.files.output import Content
 from noria.client.job.warnings import warn_of_job
 from noria.work.files.manifest import EMPTY_FOLDER
@@ -109,12 +110,14 @@ class UnitFiles:
             self.hand_over({}, unit)
             return result
         # The future may live long, and a folder's list of chunks is large.
+        source = self.source
         self.source = SCRATCH
         outcome, files = self.split(outcome)
         if self.first_error and self.first_error != file_error(outcome.output, self.classes):
             assert self.on_scratch is not None
             self.on_scratch()
-        result = decode(outcome)
+        with spelling_noted(source):
+            result = decode(outcome)
         if self.is_kept:
             self.returned = files
         self.hand_over(files, unit)

@@ -8,7 +8,6 @@ import stat
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 
 from noria.client.files.output import Content, OutputFolder, saved_names
 from noria.client.job.warnings import warn_of_job
@@ -40,7 +39,7 @@ class Outputs:
         if (folder_id, self.path) not in program.conclusions:
             query = "select name, key, digest from outputs where program = ? order by name"
             earlier = self._tables.query(query, program.name)
-            program.conclusions[folder_id, self.path] = partial(_warn_of_left, program, self.path, earlier)
+            program.conclusions[folder_id, self.path] = partial(_warn_of_left, program, self._output, earlier)
 
     def write(self, key: bytes, files: Mapping[str, Content], unit: bytes) -> dict[str, bytes]:
         """Write a call's files like `OutputFolder.write`, and return their digests."""
@@ -49,7 +48,8 @@ class Outputs:
         with self._lock:
             new = []
             for name, saved in names.items():
-                found = _file_digest(self.path / saved)
+                self._clear_spelling(key, saved)
+                found = _file_digest(self._output, saved)
                 if found not in (None, digests[name]) and (former := self._former_unit(key, saved, found)):
                     self._output.set_aside(saved, former)
                     found = None
@@ -68,7 +68,7 @@ class Outputs:
         is_complete = True
         with self._lock:
             for name, saved in names.items():
-                found = _file_digest(self.path / saved)
+                found = _file_digest(self._output, saved)
                 if found == digests[name]:
                     continue
                 if found is not None and digests[name] and not self._former_unit(key, saved, found):
@@ -90,8 +90,18 @@ class Outputs:
         return [
             name
             for name, key, digest in self._tables.query("select name, key, digest from outputs order by name")
-            if key in self.finished and name not in self._current and _file_digest(self.path / name) == digest
+            if key in self.finished
+            and name not in self._current
+            and _file_digest(self._output, name) == digest
         ]
+
+    def _clear_spelling(self, key: bytes, name: str) -> None:
+        """Let an earlier result's file make way if the disk takes its name for this one."""
+        other = self._output.spelling(name)
+        if other == name or other.rpartition("/")[0] != name.rpartition("/")[0]:
+            return
+        if former := self._former_unit(key, other, _file_digest(self._output, other)):
+            self._output.set_aside(other, former)
 
     def _claim(self, names: list[str]) -> None:
         self._current.update(names)
@@ -116,14 +126,16 @@ def warn_of_stale(names: Sequence[str], origin: str) -> None:
         )
 
 
-def _warn_of_left(program: Program, folder: Path, earlier: Sequence[tuple[str, bytes, bytes]]) -> None:
+def _warn_of_left(
+    program: Program, output: OutputFolder, earlier: Sequence[tuple[str, bytes, bytes]]
+) -> None:
     """Warn of the unedited files of the program's earlier runs whose calls this one has not made."""
     names = [
         name
         for name, key, digest in earlier
         if key not in program.keys
-        and folder / name not in program.files
-        and _file_digest(folder / name) == digest
+        and output.path / name not in program.files
+        and _file_digest(output, name) == digest
     ]
     warn_of_stale(names, "calls that only an earlier run has made")
 
@@ -132,8 +144,11 @@ def _content_digest(content: Content) -> bytes:
     return _digest([content] if isinstance(content, bytes) else content.pieces())
 
 
-def _file_digest(path: Path) -> bytes | None:
+def _file_digest(output: OutputFolder, name: str) -> bytes | None:
     """Return None for a missing file, and a digest of no content for a link or a folder."""
+    if output.spelling(name) != name:
+        return None
+    path = output.path / name
     try:
         if not stat.S_ISREG(os.lstat(path).st_mode):
             return b"other"

@@ -57,7 +57,7 @@ class Purchases:
 
     def paths(self) -> list[Path]:
         """Return the files of all questions, the oldest first."""
-        return sorted(self.folder.glob("*.json"), key=lambda path: path.stat().st_mtime)
+        return sorted(self.folder.glob("[!.]*.json"), key=lambda path: path.stat().st_mtime)
 
     def load(self, path: Path) -> Purchase:
         """Read a question's file, or raise `DataError`."""

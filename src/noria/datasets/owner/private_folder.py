@@ -13,6 +13,7 @@ from pathlib import Path
 from platformdirs import user_data_path
 
 from noria.client.disputes.consent import is_local_network
+from noria.client.files.spellings import taken_for
 from noria.datasets.envelopes import new_key, public_key
 from noria.datasets.errors import DataError
 from noria.datasets.hub.calls import set_id
@@ -185,6 +186,8 @@ def create_folder(
 
 
 def _write(root: Path, name: str, content: bytes | Path) -> None:
+    if clash := taken_for(root, name):
+        raise DataError(f"{root.parent} cannot hold {name}: {clash}; rename one, or choose another --folder")
     for step in reversed(Path(name).parents):
         if not (root / step).exists():
             (root / step).mkdir(0o700)

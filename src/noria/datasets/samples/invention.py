@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import Cells, RowFinder
+from noria.client.files.spellings import taken_for
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.excerpt import Excerpt, placed_blocks
@@ -37,8 +38,18 @@ class InventedSample:
     warnings: list[str]
 
     def write(self, path: Path, *, as_folder: bool) -> None:
-        """Write the one file, or a folder with all. Raise `OSError` if a file exists."""
+        """Write the one file, or a folder with all. Raise `OSError` if a file exists.
+
+        Raises
+        ------
+        DataError
+            If the disk takes two of the names for one.
+        """
         for name, content in self.files.items():
+            if as_folder and (clash := taken_for(path, name)):
+                raise DataError(
+                    f"the sample does not fit in {path}: {clash}; choose a folder on another disk"
+                )
             target = path / name if as_folder else path
             target.parent.mkdir(parents=True, exist_ok=True)
             with target.open("xb") as file:

@@ -105,7 +105,7 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
             )
         files |= {layout.PACKAGES + name: data for name, data in packages.items()}
         files |= {
-            layout.ADAPTER + file.name: file.read_bytes() for file in Path(*adapter.__path__).glob("*.py")
+            layout.ADAPTER + file.name: file.read_bytes() for file in Path(*adapter.__path__).glob("[!.]*.py")
         }
     else:
         _check_site(path, own, variables)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from noria.client.errors import failure
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
+from noria.client.files.missing import spelling_noted
 from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed, saved_names
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import warn_of_job
@@ -263,7 +264,8 @@ class NativeFuture(NetworkFuture[T]):
             raise NeedsOwnUnit
         try:
             usual = partial(decode, stdout, outcome.log)
-            value = self.resumed.decode(self._known(), usual) if self.resumed else usual()
+            with spelling_noted(files.source):
+                value = self.resumed.decode(self._known(), usual) if self.resumed else usual()
         except Exception as error:
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):

@@ -28,7 +28,7 @@ COMPILE_FUEL: Final = 10**11
 
 def module_names() -> list[str]:
     """Return the names of the modules that units carry."""
-    return sorted(path.stem for path in FOLDER.glob("*.z"))
+    return sorted(path.stem for path in FOLDER.glob("[!.]*.z"))
 
 
 @cache
@@ -78,7 +78,7 @@ def compiled(name: str) -> bytes:
     runtime = ensure_installed("python")
     sandbox = Sandbox(compiled_folder())
     program = sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
-    texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("*.py")}
+    texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("[!.]*.py")}
     text = texts.pop(name)
     others = set(re.findall(r"\b[A-Z_]+\b", "\n".join(texts.values())))
     call = capture(guest_function(_compile)).call((name, text, others))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import cache
 from importlib.resources import files
 from typing import Final
@@ -130,7 +131,8 @@ def pinned(name: str) -> RuntimePin:
 def guest_sources(package: str) -> dict[str, bytes]:
     """Return the sources of a guest package in `noria.work`, sorted by file name."""
     folder = files("noria.work").joinpath(package)
-    names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".py"))
+    # macOS keeps a file's attributes in ``._NAME`` on some disks.
+    names = sorted(entry.name for entry in folder.iterdir() if fnmatchcase(entry.name, "[!.]*.py"))
     return {name: folder.joinpath(name).read_bytes() for name in names}
 
 
