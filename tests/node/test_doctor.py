@@ -12,7 +12,7 @@ from noria.native.jail import process
 from noria.node import doctor
 from noria.primitives.types import GIB, MIB
 from tests.native.jails import require_jail
-from tests.primitives.machine.test_limits import machine
+from tests.primitives.system.test_limits import machine
 
 
 def free_port() -> int:
