@@ -229,14 +229,14 @@ def test_colluding_miners_cannot_write_outside_the_output(monkeypatch, tmp_path)
 def test_a_full_disk_pauses_the_job(monkeypatch, tmp_path):
     is_full, has_room = threading.Event(), threading.Event()
 
-    def save(*arguments, save=output._save):
+    def save(*arguments, save=OutputFolder._save):
         if folder.is_full:
             is_full.set()
         if not has_room.is_set():
             raise OSError(errno.ENOSPC, "full")
         return save(*arguments)
 
-    monkeypatch.setattr(output, "_save", save)
+    monkeypatch.setattr(OutputFolder, "_save", save)
     monkeypatch.setattr(output, "RETRY_SECONDS", 0.01)
     with world(monkeypatch, tmp_path), executor(output="results") as made, pytest.warns(MachineTrouble):  # noqa: PT031
         folder, first = made._backend.calls.files.output, made.submit(write, "a")
