@@ -17,9 +17,15 @@ from typing import Final, TypeAlias
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 
+from noria.primitives.system import is_macos
+
 Platform: TypeAlias = Mapping[str, str]
 """The values of markers, such as ``sys_platform``, that differ from those of this process."""
 
+COMPILED: Final = (".so", ".pyd", ".dylib")
+"""The endings of compiled modules and libraries, on any system."""
+MAC_ONLY: Final = re.compile(r"pyobjc(-.+)?|(tensorflow|jax|mlx)-metal|mlx")
+"""The distributions that work only on macOS. MLX has builds for Linux, but they need further packages."""
 LINE_CHARACTERS_MAX: Final = 2000
 _VERSIONS: Final = re.compile(r"[(<>=!~][^;]*")
 
@@ -27,6 +33,11 @@ _VERSIONS: Final = re.compile(r"[(<>=!~][^;]*")
 def normalised(name: str) -> str:
     """Return the name of a distribution or an extra as indexes spell it."""
     return canonicalize_name(name)
+
+
+def is_for_mac(name: str) -> bool:
+    """Return whether a distribution of this machine works only on macOS."""
+    return bool(MAC_ONLY.fullmatch(normalised(name))) and is_macos()
 
 
 @lru_cache(maxsize=4096)

@@ -19,6 +19,8 @@ from noria.work.science_guest.libraries import expect, package_of
 from noria.work.science_patches.parts import PartNotSent
 
 NAME: Final = re.compile(r"\w[\w+/-]{0,63}")
+ZONE_FOLDER: Final = re.compile(r"zoneinfo(?:\.default)?/")
+"""Precedes a zone's name in the path of its file. macOS has both forms."""
 FIELDS: Final = ("year", "month", "day", "hour", "minute", "second", "microsecond", "tzinfo", "fold")
 
 
@@ -33,7 +35,7 @@ def standard_zone(zone: Any) -> zoneinfo.ZoneInfo | None:
     if name == "/etc/localtime":
         name = os.path.realpath(name)
     with suppress(ValueError, OSError, zoneinfo.ZoneInfoNotFoundError):
-        return zoneinfo.ZoneInfo(name.rpartition("zoneinfo/")[2])
+        return zoneinfo.ZoneInfo(ZONE_FOLDER.split(name)[-1])
     if is_local:
         raise UnencodableValue("this machine's time zone has no name", 'use a zone such as "Europe/Lisbon"')
     return None

@@ -23,7 +23,7 @@ from noria.hosting.client.declared import declared
 from noria.hosting.client.older import mended
 from noria.hosting.version import CannotHost
 from noria.work.capture.packages import package_files
-from noria.work.distributions import applies, declared_by, normalised, parse_all, required
+from noria.work.distributions import COMPILED, applies, declared_by, normalised, parse_all, required
 
 LIBRARY: Final = ("dbm", "socketserver", "wsgiref")
 """The parts of Python's library that frameworks need and the runtime lacks."""
@@ -31,7 +31,6 @@ COMPANIONS: Final = {"starlette": ("itsdangerous", "jinja2", "python_multipart")
 """Optional requirements, which an application uses without importing them."""
 WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "sqlalchemy", "wrapt")
 """These work without their compiled modules, which have no Python file of the same name."""
-COMPILED: Final = (".so", ".pyd", ".dylib")
 SOURCES: Final = (".c", ".h", ".po", ".pxd", ".pyx")
 TESTS: Final = re.compile(r"(^|/)(tests?/|(tests|test_\w*|conftest)\.py$)")
 NEWEST: Final = {"fastapi": [0, 118], "pydantic": [1, 10]}

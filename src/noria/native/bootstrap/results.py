@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import errno
 import io
 import sys
 from types import ModuleType
@@ -11,6 +12,7 @@ from typing import Any, Final
 import cloudpickle
 
 from noria.native.bootstrap.references import is_returnable
+from noria.native.bootstrap.systems import reduce_by_name, reduce_long_double
 from noria.work import object_guest, results_guest, science_forms
 from noria.work.guest import container, harness
 from noria.work.guest.encoder import Encoder
@@ -64,6 +66,9 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return self.numbers.setdefault(self.own[id(value)], len(self.numbers))
         return "generator" if value is self.generator else None
 
+    def reducer_override(self, value: object) -> Any:
+        return reduce_long_double(value) or reduce_by_name(value) or super().reducer_override(value)
+
 
 class _Packer(object_guest.Packer):
     def closed(self, value: Any, path: str, error: Any) -> object_guest.Closed:
@@ -79,15 +84,22 @@ class _Packer(object_guest.Packer):
 
 
 def install() -> None:
-    """Extend the codec. Error numbers need no translation, because both sides run Linux."""
+    """Extend the codec."""
     Encoder.other = _write_other  # type: ignore[method-assign]
     vars(results_guest).update(
         plainly=encode_plainly,
         described=harness.describe,
-        translate=lambda *_: None,
+        translate=_name_error_number,
         has_our_number=lambda *_: True,
     )
     vars(harness)["encode"] = _encode
+
+
+def _name_error_number(fields: dict[str, Any], number: object, _: bool) -> None:
+    """Let the client choose the number of an `OSError`, because it may be a Mac."""
+    name = errno.errorcode.get(number) if type(number) is int else None
+    if name and fields.get("errno") is number:
+        fields["errno"] = results_guest.Part("os:linux errno", name, number)
 
 
 def returned(value: object, program: Program) -> bytes:

@@ -13,9 +13,10 @@ PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
     "noria.native.bootstrap": (
-        "calls chunks copies layers lookups misses modules rebuild references results runner saves settings"
+        "calls chunks copies layers lookups misses modules rebuild references results runner saves settings "
+        "systems"
     ),
-    "noria.work": "object_guest restore_guest results_guest science_forms watch_guest",
+    "noria.work": "foreign_errors object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"

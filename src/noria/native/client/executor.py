@@ -48,7 +48,8 @@ from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.errors import InvalidOption
-from noria.primitives.machine.limits import total_memory_bytes
+from noria.primitives.system import require_linux
+from noria.primitives.system.limits import total_memory_bytes
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.preludes.call_setup import call_setup
@@ -242,11 +243,14 @@ class NativeExecutor(futures.Executor):
 
         Raises
         ------
+        NeedsLinux
+            On macOS.
         JailUnavailable
             If the jail does not work; the message gives the remedy.
         ValueError
             If an argument is out of range, or one call does not fit in this machine.
         """
+        require_linux("NativeExecutor.local()")
         refuse_options(refused)
         if max_workers is not None and (type(max_workers) is not int or max_workers < 1):
             raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")

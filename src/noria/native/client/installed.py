@@ -11,12 +11,13 @@ from enum import Enum
 from functools import lru_cache
 from importlib.metadata import Distribution, distributions
 from importlib.util import find_spec
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
 from packaging.version import InvalidVersion, Version
 
-from noria.work.distributions import normalised
+from noria.work.distributions import COMPILED, is_for_mac, normalised
 
 CONDA_NAMES: Final = {
     "faiss": "faiss-cpu=={}",
@@ -25,6 +26,8 @@ CONDA_NAMES: Final = {
     "opencv-python-headless": "opencv-python-headless=={}.*",
 }
 """The index's name for what conda builds under another."""
+LINUX_NAMES: Final = {"tensorflow-macos": "tensorflow"}
+"""The name of Linux's build of what macOS gets under another."""
 UNRECORDED: Final = {"opencv-python": "cv2"}
 """The module of a distribution and its variants, which conda's and Debian's metadata do not name."""
 WITHOUT_WHEEL: Final = {"antlr4-python3-runtime": Version("4.9.3"), "docopt": Version("0.6.2")}
@@ -56,6 +59,8 @@ class Installed:
         Whether its version has a label such as ``+cu118``, so that the index's build is another.
     is_system
         Whether the system's package manager has installed it, under a name that the index may not share.
+    is_for_mac
+        Whether it works only on macOS. It is then neither pinned nor sent.
     """
 
     name: str
@@ -66,6 +71,7 @@ class Installed:
     is_compiled: bool = False
     has_label: bool = False
     is_system: bool = False
+    is_for_mac: bool = False
 
 
 def family(name: str) -> str:
@@ -112,9 +118,12 @@ def _read_folder(folder: str, changed: int) -> tuple[Installed, ...]:
 
 def _built_by_pip() -> set[tuple[str, str]]:
     """Return the names and versions that pip has built, because it has found no wheel. It caches these."""
-    caches = os.environ.get("XDG_CACHE_HOME") or f"{os.environ.get('HOME')}/.cache"
-    cache = Path(os.environ.get("PIP_CACHE_DIR") or f"{caches}/pip")
-    names = [wheel.name.split("-") for wheel in cache.glob("wheels/*/*/*/*/*-*.whl")]
+    home = os.environ.get("HOME")
+    usual = os.environ.get("XDG_CACHE_HOME") or f"{home}/.cache"
+    chosen = os.environ.get("PIP_CACHE_DIR")
+    caches = [chosen] if chosen else [f"{usual}/pip", f"{home}/Library/Caches/pip"]
+    wheels = (wheel for cache in caches for wheel in Path(cache).glob("wheels/*/*/*/*/*-*.whl"))
+    names = [wheel.name.split("-") for wheel in wheels]
     return {(normalised(name), version) for name, version, *_ in names}
 
 
@@ -132,7 +141,12 @@ def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, 
     # A project's own folder has metadata without a record.
     if _is_editable(url) or not (record or folder.endswith("-packages")):
         return Installed(name, Origin.OWN, "", modules or frozenset({name.replace("-", "_")}), requires)
-    is_compiled = ".so," in record if record else any(_has_compiled_files(folder, top) for top in modules)
+    if is_for_mac(name):
+        return Installed(name, Origin.INSTALLED, "", modules, requires, is_compiled=True, is_for_mac=True)
+    if record:
+        is_compiled = any(f"{ending}," in record for ending in COMPILED)
+    else:
+        is_compiled = any(_has_compiled_files(folder, top) for top in modules)
     version = _version(fields["Version"]) if "Version" in fields else None
     as_source = Installed(name, Origin.SOURCE, "", modules, requires, is_compiled)
     if url or version is None or (version.local and version.is_devrelease):
@@ -142,7 +156,7 @@ def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, 
     lacks_wheel = was_built or (name in WITHOUT_WHEEL and version <= WITHOUT_WHEEL[name])
     if lacks_wheel and modules and not is_compiled:
         return as_source
-    form = CONDA_NAMES[name] if is_conda and name in CONDA_NAMES else name + "=={}"
+    form = CONDA_NAMES[name] if is_conda and name in CONDA_NAMES else LINUX_NAMES.get(name, name) + "=={}"
     return replace(
         as_source,
         origin=Origin.INSTALLED,
@@ -162,7 +176,8 @@ def _modules(distribution: Distribution, name: str, record: str) -> frozenset[st
 
 
 def _has_compiled_files(folder: str, top: str) -> bool:
-    return any(Path(folder).glob(f"{top}.*so")) or any(Path(folder, top).rglob("*.so"))
+    files = chain(Path(folder).glob(f"{top}.*"), Path(folder, top).rglob("*"))
+    return any(file.name.endswith(COMPILED) for file in files)
 
 
 def _version(text: str) -> Version | None:

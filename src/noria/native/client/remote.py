@@ -1,8 +1,10 @@
-"""The `Remote` of a native call, which only this machine's jail opens."""
+"""The `Remote` of a native call, which only a jail opens."""
 
 from __future__ import annotations
 
 import atexit
+import builtins
+import operator
 import os
 import shutil
 import tempfile
@@ -15,7 +17,9 @@ from noria.client.errors import ProgramFailed
 from noria.client.remote import Remote
 from noria.native.calls import Call
 from noria.native.client.reports import without_reports
-from noria.primitives.machine.limits import total_cores, total_memory_bytes
+from noria.native.jail.process import JailUnavailable
+from noria.primitives.system import is_linux
+from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.work.capture.pickled import Pickle
 from noria.work.restore_guest import use_object
 from noria.work.results.decode import printable
@@ -47,10 +51,10 @@ class NativeRemote(Remote):
         from noria.native.client.image.origins import Origins
         from noria.native.outputs import split_output
 
+        machine, settings = self._jail(*arguments[1:3])
         setup = self._pickle.setup
         use = NativeFunction(partial(use_watched, use_object), Builder(Origins(), setup)).call(arguments)
         with _LOCK:
-            machine, settings = _machine(os.getpid())
             call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python, env=setup.env)
             run = machine.start(None, call, memoryview(b"".join(use.pieces)), None, settings.folder / "spool")
             try:
@@ -68,6 +72,44 @@ class NativeRemote(Remote):
                 f"{self!r} wrote a file, which would be lost: use load(), or submit a function that writes it"
             )
         return use.decode(stdout, ended.log)
+
+    def _jail(self, action: object, positional: tuple[Any, ...]) -> tuple[Machine, MachineSettings]:
+        """Return this machine's jail, or raise `JailUnavailable` with the line that uses a miner's."""
+        problem = "that needs Linux"
+        if is_linux():
+            try:
+                with _LOCK:
+                    return _machine(os.getpid())
+            except JailUnavailable as error:
+                problem = f"none starts here ({error})"
+        raise JailUnavailable(
+            f"{self!r} opens only in a jail, and {problem}",
+            f"pay a miner of an open NativeExecutor with {_on_a_miner(action, positional)}; or, if you trust "
+            "its miner to run code on this machine, use remote.load()",
+        )
+
+
+def _on_a_miner(action: object, positional: tuple[Any, ...]) -> str:
+    """Return what to type for a use. Only a jail could tell a method from an attribute."""
+    plain = "executor.submit(lambda it: {}, remote).result()"
+    with_argument = "executor.submit(lambda it, x: {}, remote, x).result()"
+    if action is getattr:
+        use = f"it.{positional[0]}"
+        return f"{with_argument.format(f'{use}(x)')}, or for an attribute {plain.format(use)}"
+    if action is iter or action is reversed:
+        return plain.format("list(it)" if action is iter else "list(reversed(it))")
+    if isinstance(action, str):
+        use = "it" if action == "__call__" else f"it.{action}"
+        return with_argument.format(f"{use}(x)") if positional else plain.format(f"{use}()")
+    name = getattr(action, "__name__", "")
+    if action is operator.getitem:
+        return with_argument.format("it[x]")
+    if getattr(builtins, name, None) is not action:
+        is_reflected = getattr(operator, name, None) is not action
+        if is_reflected:
+            return with_argument.format(f"operator.{positional[0].__name__}(x, it)")
+        name = f"operator.{name}"
+    return with_argument.format(f"{name}(it, x)") if positional else plain.format(f"{name}(it)")
 
 
 def _restored(*fields: Any) -> NativeRemote:

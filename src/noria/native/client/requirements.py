@@ -137,6 +137,11 @@ class Packages:
         self._origins[top] = module, origin
         return origin
 
+    def is_for_mac(self, top: str) -> bool:
+        """Return whether a top-level module works only on macOS, so that no call gets it."""
+        found = self._providers(top)
+        return bool(found) and all(one.is_for_mac for one in found)
+
     def resolve(self, tops: Iterable[str]) -> Requirements:
         """Return what a call needs that imports these top-level modules, beside what the option names."""
         tops = self.modules.union(tops)
@@ -201,6 +206,7 @@ class Packages:
         if one.name in self._sent:
             return replace(one, origin=Origin.SOURCE, pin="")
         names = [one.name, *(self._replacements[top] for top in one.modules & self._replacements.keys())]
+        names.append(one.pin.partition("==")[0])
         # A plain Python package, such as psycopg, has no other build: psycopg-binary adds to it.
         names += [name for name in self._pins if one.is_compiled and family(name) == family(one.name)]
         pin = next((self._pins[name] for name in names if name in self._pins), None)
@@ -208,9 +214,8 @@ class Packages:
             return one
         # Another version or build has its own requirements.
         is_other = pin != one.pin
-        return replace(
-            one, origin=Origin.INSTALLED, pin=pin, has_label=one.has_label or is_other, is_system=False
-        )
+        named = replace(one, origin=Origin.INSTALLED, pin=pin, is_system=False, is_for_mac=False)
+        return replace(named, has_label=one.has_label or is_other)
 
     def _providers(self, top: str) -> list[Installed]:
         found = [self._as_named(one) for one in providers(top)]
@@ -272,7 +277,7 @@ class _Walk:
         self, known: dict[str, Installed], roots: list[Requirement], is_loaded: Callable[[str], bool]
     ) -> None:
         self._is_loaded = is_loaded
-        self._known = known
+        self._known = {name: one for name, one in known.items() if not one.is_for_mac}
         self._roots = roots
         self._root_names = {normalised(root.name) for root in roots}
         self.needed: set[str] = set()

@@ -10,7 +10,7 @@ import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from importlib import metadata
-from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
+from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -19,7 +19,7 @@ from packaging.requirements import Requirement
 
 from noria.work.capture.archive import MAX_FUNCTION_BYTES
 from noria.work.capture.origins import is_own_package
-from noria.work.distributions import declared_by, normalised, parse, parse_all, required
+from noria.work.distributions import COMPILED, declared_by, is_for_mac, normalised, parse, parse_all, required
 from noria.work.functions import SCIENCE, CannotTravel, GuestModules, ImportNotSent
 
 BUNDLE_BYTES_MAX: Final = MAX_FUNCTION_BYTES - (1 << 20)
@@ -117,6 +117,8 @@ class _Index:
             return parse_all(owner for name in pure for owner in self._owners.get(name, ()))
 
         def visit(requirement: Requirement) -> list[Requirement]:
+            if is_for_mac(requirement.name):
+                return []
             packages = self._packages.get(normalised(requirement.name), set())
             if packages.isdisjoint(guest.packages):
                 found.update({name: files for name in packages - found.keys() if (files := _files_of(name))})
@@ -166,7 +168,7 @@ def package_files(spec: ModuleSpec) -> dict[str, Path]:
 
 
 def _is_compiled(files: dict[str, Path]) -> bool:
-    return any(name.endswith(tuple(EXTENSION_SUFFIXES)) for name in files)
+    return any(name.endswith(COMPILED) for name in files)
 
 
 def _zipped(files: Iterable[tuple[str, bytes]]) -> bytes:

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from noria.work import zones
 from noria.work.capture.recipes import OPEN_TYPES
+from noria.work.foreign_errors import error_number
 from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
 from noria.work.guest.kinds import UnencodableValue
@@ -67,6 +68,7 @@ _STANDARD: Final[dict[str, Callable[..., object]]] = {
     "io:StringIO": io.StringIO,
     "io:stream": _stream,
     "os:errno": local_errno,
+    "os:linux errno": error_number,
     "os:strerror": lambda error: os.strerror(local_errno(error) if type(error) is str else error),
     # The next call would upload a `Path`, and so a file of the miner's choice.
     "os:path": pathlib.PurePosixPath,

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Collection
 from typing import Final
 
 from noria.client.job.warnings import warn_of_job
 from noria.native.client import imports
+from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import Plan, Reach
 from noria.native.client.image.statements import Statement
 from noria.work.capture.origins import CannotTravel
@@ -16,6 +18,8 @@ from noria.work.results.notices import SandboxWarning
 
 JAILS_OWN: Final = re.compile(r"_|HOME|PATH|PYTHONPATH|TMPDIR|LANG|\w+_THREADS")
 WARNINGS_MAX: Final = 4096
+STANDARD_ON_MAC: Final = frozenset({"_scproxy"})
+MLX_REMEDY: Final = 'name its build for Linux, with packages=["mlx==VERSION", "mlx-cpu==VERSION"]'
 
 
 class Notices:
@@ -47,8 +51,10 @@ class Notices:
         Raises
         ------
         CannotTravel
-            If the option ``fresh`` would run other code than this process has loaded.
+            If the option ``fresh`` would run other code than this process has loaded, or if the call holds a
+            module that exists only on macOS.
         """
+        self._warn_of_macos(plan, reach)
         for module in reach.running:
             if plan.origins.is_fresh(module) and imports.is_edited(module):
                 reason = "its file was edited after its import, and fresh= imports that file"
@@ -72,3 +78,17 @@ class Notices:
                 pair = {text, os.environ.get(text)} if text.isprintable() else {text}
                 if not any(pair <= one.uses.texts for one in statements):
                     self.warn_of_variable(text)
+
+    def _warn_of_macos(self, plan: Plan, reach: Reach) -> None:
+        """Refuse a call that cannot start without a Mac's module. An import in its code may never run."""
+        for top in sorted(reach.libraries):
+            is_standard = top in sys.stdlib_module_names
+            if not (top in STANDARD_ON_MAC if is_standard else plan.origins.packages.is_for_mac(top)):
+                continue
+            reason = "it is built for macOS, and miners run Linux"
+            remedy = MLX_REMEDY if top == "mlx" else "use it outside the call, and pass plain values"
+            inner = [name for name in reach.imports if name.partition(".")[0] == top]
+            is_held = any(id(namespace(sys.modules.get(name))) in reach.homes for name in inner)
+            if is_held or not reach.notes.imports.isdisjoint(inner):
+                raise CannotTravel(f"module {top}", reason, remedy, "")
+            self.warn(f"a call fails if it imports {top}, because {reason}: {remedy}")

@@ -29,6 +29,7 @@ import cloudpickle
 
 from noria.native.bootstrap import rebuild, references
 from noria.native.client.image.origins import Origins, Way, is_global, module_of, namespace
+from noria.native.client.image.system_values import reduce_system_value
 from noria.work.capture.origins import SCIENCE_RUNTIME
 from noria.work.capture.pickled import Pickle, Pickled
 from noria.work.restore_guest import restore_object
@@ -95,6 +96,9 @@ def reduce_object(value: Any, notes: Notes, origins: Origins) -> Reduced | None:
     if issubclass(kind, PurePath) and kind.__module__.startswith("pathlib"):
         notes.paths.add(str(value))
         return kind, (str(value),)
+    if portable := reduce_system_value(value):
+        notes.imports.add(module_of(kind))
+        return portable
     if kind is io.TextIOWrapper and value.writable():
         raise TypeError("it is a file that is open for writing")
     if kind is itertools.count:

@@ -16,12 +16,13 @@ from itertools import islice
 from types import BuiltinFunctionType, FunctionType, ModuleType, NoneType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
-from noria.native.bootstrap import copies, misses, rebuild
+from noria.native.bootstrap import copies, misses, rebuild, systems
 from noria.native.bootstrap.references import global_name
 from noria.native.client import imports
 from noria.native.client.image.origins import SCRIPT, Way, library_name, module_of, namespace
 from noria.native.client.image.plan import Plan, Reach, Step, Uncopyable, Variable
 from noria.native.client.image.reducers import is_type_variable
+from noria.native.client.image.system_values import constant_name
 from noria.native.client.image.uses import SYS_MODULES, Chain, Uses
 from noria.native.client.pickling import CODE
 from noria.work.capture.state.own_packages import SECRET
@@ -170,6 +171,8 @@ class Walk:
             value = Step(misses.Hole, str(variable), self.plan.left_out[variable])
         else:
             self.note_value(value)
+            if constant := constant_name(variables, name):
+                value = Step(systems.constant, *constant, value)
         sent = self._library_object(variable, value) or self.in_place_of(value)
         self.put(owner, Step(copies.put_variable, self.home(variables), name, sent), value, is_variable=True)
 
