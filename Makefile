@@ -1,18 +1,43 @@
 # Noria: build, test, measure. `make help` lists the targets.
 # Each target builds its prerequisites. Outside this folder, only the user's caches change.
+# macOS has make 3.81, bash 3.2 and BSD's tools, so only the targets in LINUX_ONLY may need more.
 
-SHELL := /bin/bash
-.SHELLFLAGS := -euo pipefail -c
+# make 3.81 has no variable for the shell's options.
+SHELL := /bin/bash -euo pipefail
 .DELETE_ON_ERROR:
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory --no-builtin-rules
 
-PYTHON ?= python3
+SYSTEM := $(shell uname -sm)
+LINUX_ONLY := bench conformance contract-tools deployment enclave kubernetes multicall portability servers
+
+ifeq ($(firstword $(SYSTEM)),Darwin)
+$(foreach goal,$(filter $(LINUX_ONLY),$(MAKECMDGOALS)),$(error `make $(goal)` runs only on Linux))
+COUNT_CORES := getconf _NPROCESSORS_ONLN
+GET_COMPILER := xcode-select --install
+GET_PYTHON := brew install python@3.12
+# The first version for Apple's processors. The wheel's name states it.
+export MACOSX_DEPLOYMENT_TARGET ?= 11.0
+WHEEL_TOOLS := build/stamps/python
+WHEEL_OPTIONS :=
+else
+COUNT_CORES := nproc
+GET_COMPILER := Debian: apt install build-essential
+GET_PYTHON := Debian: apt install python3 python3-venv
+# Zig links against glibc 2.17, the oldest that Rust supports. maturin refuses a library that needs more.
+WHEEL_TOOLS := tools
+WHEEL_OPTIONS := --zig --compatibility manylinux2014 --auditwheel check
+endif
+
+IS_RECENT := -c 'import sys; sys.exit(sys.version_info < (3, 11))'
+# Apple's python3 is 3.9, so a newer Python often has only a name with its version.
+PYTHON ?= $(firstword $(shell for name in python3 python3.12 python3.11 python3.13 python3.14 python3.15; do \
+	if $$name $(IS_RECENT) 2>/dev/null; then echo $$name; break; fi; done) python3)
 CARGO ?= cargo
 NORIA_FIXTURES ?= ../shared/fixtures
 NORIA_RELEASED ?= ../shared/released
 # Two more workers than cores, because many tests wait for other processes.
-PYTEST_WORKERS ?= $(shell echo $$(($$(nproc) + 2)))
+PYTEST_WORKERS ?= $(shell echo $$(($$($(COUNT_CORES)) + 2)))
 # The folder for the JUnit reports of `make test` and `make test-long`.
 REPORTS ?= build/reports
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
@@ -42,9 +67,9 @@ PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet 
 LOCK := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
 
 # The variables that maturin sets for pyo3. Clippy needs the same, or each would invalidate the other's build.
-PYO3_ENV = PYO3_PYTHON=$(abspath $(BIN)/python) PYO3_BUILD_EXTENSION_MODULE=1 \
+PYO3_ENV = PYO3_PYTHON="$(abspath $(BIN)/python)" PYO3_BUILD_EXTENSION_MODULE=1 \
 	PYO3_ENVIRONMENT_SIGNATURE=$(shell $(BIN)/python -c 'import sys; print("cpython-%d.%d-64bit" % sys.version_info[:2])' 2>/dev/null) \
-	PYO3_CONFIG_FILE=$(abspath $(firstword $(shell ls -t target/maturin/pyo3-config-*-abi3.txt 2>/dev/null)))
+	PYO3_CONFIG_FILE="$(abspath $(firstword $(shell ls -t target/maturin/pyo3-config-*-abi3.txt 2>/dev/null)))"
 
 # The enclave's code id covers every byte of the worker, so no local path may reach the binary. Cargo's folders are
 # named after the registry's address, and rustc uses local paths for the standard library if rust-src is installed.
@@ -54,11 +79,14 @@ ENCLAVE_FLAGS = printf '\037--remap-path-prefix=%s=/crates' "$${CARGO_HOME:-$$HO
 
 say = @printf '\033[1m==> %s\033[0m\n' "$(1)"
 need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1; }
+# $(call conda,FOLDER,A FILE THAT SHOWS IT IS PRESENT,ARGUMENTS)
+conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
+	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers runtime rust rust-tests science servers soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
-	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z%-]+):.*## (.*)/  make \1\t\2/; s/%/PACKAGE/' | expand -t 22
+	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: $(STAMPS)/extension runtime ## Build Noria and install it as .venv/bin/noria
 
@@ -70,13 +98,12 @@ science: build ## Install the python-science runtime (several minutes and 4 GB o
 demo: build ## Pay four miners to render a picture, and verify a block that this work earns
 	@$(BIN)/python -m examples.demo.demo --dir build/demo-network --output build/noria.png
 
-# Zig links against glibc 2.17, the oldest that Rust supports. maturin refuses a library that needs more.
-wheel: tools rust ## Build a manylinux wheel in dist, and run a job with it in a fresh environment
+wheel: $(WHEEL_TOOLS) rust ## Build a wheel for this system in dist, and try it in a fresh environment
 	$(call say,Wheel (the first build takes several minutes))
 	@rm -f dist/noria-*.whl
-	@PATH=$(abspath $(BIN)):$$PATH CARGO=$(CARGO) $(BIN)/maturin build --release --locked --zig \
-		--compatibility manylinux2014 --auditwheel check --target-dir target/wheel --out dist
-	$(call say,A job from the wheel)
+	@PATH="$(abspath $(BIN)):$$PATH" CARGO=$(CARGO) $(BIN)/maturin build --release --locked $(WHEEL_OPTIONS) \
+		--target-dir target/wheel --out dist
+	$(call say,The wheel in a fresh environment)
 	@scripts/check-wheel $(BIN)/python dist/noria-*.whl
 
 quick: build tools peers ## Run the Python tests that are not marked slow
@@ -101,8 +128,9 @@ check: tools ## Check the Python code: style, types and layers
 	$(call say,ruff)
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
-	$(call say,mypy --strict)
-	@$(BIN)/mypy
+	$(call say,mypy --strict for Linux and macOS)
+	@$(BIN)/mypy --platform linux
+	@$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(call say,import-linter)
 	@PYTHONPATH=src $(BIN)/lint-imports --no-cache --no-logo
 
@@ -112,6 +140,8 @@ lint: check $(STAMPS)/extension ## Check the Python and Rust code
 	$(call say,rustfmt and clippy)
 	@$(CARGO) fmt --all --check
 	@$(PYO3_ENV) $(CARGO) clippy --release --workspace --all-targets --locked -- -D warnings
+	@# The sandbox's code for other systems. With the same selection as above, no dependency is checked again.
+	@$(PYO3_ENV) $(CARGO) clippy --release --workspace --all-targets --locked --features noria-sandbox/portable -- -D warnings
 
 format: tools rust ## Format Python and Rust sources in place
 	@$(BIN)/ruff check --fix-only -q .
@@ -128,7 +158,7 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, ten times as many random programs, and the deployment's checks
+conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, ten times as many random programs, and the checks of portability and deployment
 	$(call say,Hardhat$(comma) viem and Foundry on noria dev and on anvil)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_contract_tools.py
 	$(call say,AaveOracle on a feed and on its mirror)
@@ -155,7 +185,17 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hard
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
+	@$(MAKE) portability
 	@$(MAKE) deployment
+
+portability: build tools ## Check what can be checked on Linux for macOS, Windows and AArch64
+	@$(call need,qemu-aarch64,install it (Debian: apt install qemu-user))
+	@$(call need,wine,install it (Debian: apt install wine))
+	@$(call conda,build/cross-rust,lib/rustlib/aarch64-apple-darwin,rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-apple-darwin=1.96.0)
+	@$(call conda,build/aarch64-python,bin/python3.11,--platform linux-aarch64 python=3.11)
+	@$(call conda,build/windows-python,python.exe,--platform win-64 python=3.11)
+	$(call say,macOS$(comma) Windows and AArch64)
+	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/portability
 
 deployment: build tools kubernetes ## Run an agent in the container image (needs root), and check the Kubernetes manifests
 	@$(call need,buildah,install it (Debian: apt install buildah))
@@ -201,12 +241,13 @@ clean: ## Remove everything that was built
 # ---------------------------------------------------------------- steps
 
 $(STAMPS)/prerequisites:
-	@$(call need,$(PYTHON),install Python 3.11 or newer (Debian: apt install python3 python3-venv))
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-		|| { echo "$(PYTHON) is older than 3.11: install a newer Python, or name one: make PYTHON=python3.12" >&2; exit 1; }
+	@# Without Apple's command line tools, cc exists but only offers to install them.
+	@cc --version >/dev/null 2>&1 || { echo "cc is missing or does not run: install a C compiler ($(GET_COMPILER))" >&2; exit 1; }
+	@$(call need,$(PYTHON),install Python 3.11 or newer ($(GET_PYTHON)))
+	@$(PYTHON) $(IS_RECENT) || { echo "$(PYTHON) is older than 3.11: install a newer Python ($(GET_PYTHON))," \
+		"or name one: make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null \
 		|| { echo "Python's venv module is missing: apt install python3-venv" >&2; exit 1; }
-	@$(call need,cc,install a C compiler (Debian: apt install build-essential))
 	@mkdir -p $(@D) && touch $@
 
 rust: | $(STAMPS)/prerequisites
@@ -226,7 +267,7 @@ $(STAMPS)/dev: requirements-dev.lock $(STAMPS)/python
 $(STAMPS)/extension: $(RUST_SOURCES) pyproject.toml $(STAMPS)/python | rust
 	$(call say,Rust engines (the first build takes several minutes))
 	@# The lock file has installed every dependency, so pip needs no index here.
-	@PATH=$(abspath $(BIN)):$$PATH VIRTUAL_ENV=$(abspath $(VENV)) CARGO=$(CARGO) PIP_NO_INDEX=1 PIP_QUIET=1 \
+	@PATH="$(abspath $(BIN)):$$PATH" VIRTUAL_ENV="$(abspath $(VENV))" CARGO=$(CARGO) PIP_NO_INDEX=1 PIP_QUIET=1 \
 		$(BIN)/maturin develop --release --locked
 	@touch $@
 
@@ -252,8 +293,7 @@ $(STAMPS)/docs: requirements-docs.lock $(STAMPS)/python
 
 # The baseline of the Python runtime: the same version, built with profile-guided optimisation.
 cpython:
-	@test -x build/cpython/bin/python || { $(call need,micromamba,install it to fetch CPython from conda-forge); \
-		micromamba create -y -q -p $(abspath build/cpython) -c conda-forge 'python=3.15.0=*_cp315'; }
+	@$(call conda,build/cpython,bin/python,'python=3.15.0=*_cp315')
 
 # Calls depend on the interpreter's internals, so their tests also run on the newest Python.
 newest: build tools ## Install the newest Python in build/newest, for the tests of calls (needs micromamba)
@@ -265,14 +305,13 @@ $(STAMPS)/newest: requirements.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
 	$(call say,The newest Python)
 	@build/cpython/bin/python -m venv --clear --without-pip $(NEWEST_VENV)
 	@$(BIN)/uv pip install -q --python $(NEWEST_VENV) -r $< -c requirements-dev.lock dask ipykernel joblib numpy
-	@cp -r $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(NEWEST_VENV)/lib/python*/site-packages/
+	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(NEWEST_VENV)/lib/python*/site-packages/
 	@touch $@
 
 # The baselines of hosting, and their load generator.
 servers:
 	@PATH=$$PATH:/usr/sbin; $(call need,nginx,install it (Debian: apt install nginx-light))
-	@test -x build/servers/bin/wrk || { $(call need,micromamba,install it to fetch etcd and wrk from conda-forge); \
-		micromamba create -y -q -p $(abspath build/servers) -c conda-forge etcd=3.4 wrk; }
+	@$(call conda,build/servers,bin/wrk,etcd=3.4 wrk)
 
 # The API server that checks the manifests.
 kubernetes:
@@ -282,8 +321,11 @@ kubernetes:
 			kubernetes-server=1.34 kubernetes-client=1.34 etcd=3.4; }
 
 # Third-party programs that tests and benchmarks compare with. Without npm those tests are skipped.
+# The locked anvil and cast are for one system, and npm refuses the whole list on any other.
 peers:
-	@if command -v npm >/dev/null; then $(MAKE) $(STAMPS)/peers; \
+	@if [ "$(SYSTEM)" != "Linux x86_64" ]; then \
+		echo "This is not Linux on x86-64: comparisons with anvil, cast, ethers and solc are skipped"; \
+		elif command -v npm >/dev/null; then $(MAKE) $(STAMPS)/peers; \
 		else echo "npm is not installed: comparisons with anvil, cast, ethers and solc are skipped"; fi
 
 $(STAMPS)/peers: tests/peers/package.json tests/peers/package-lock.json

@@ -9,7 +9,7 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 NEEDED = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
-SYSTEM_PROGRAMS = ("bash", "cut", "find", "ln", "make", "mkdir", "rm", "sed", "sort")
+SYSTEM_PROGRAMS = ("bash", "cut", "find", "ln", "make", "mkdir", "rm", "sed", "sort", "uname")
 
 # Each installer puts the toolchain $NEW where the real one would, and conda lists it in the home folder.
 RUSTUP = """case "$1" in

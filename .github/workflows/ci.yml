@@ -3,6 +3,7 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["v[0-9]*"]
   pull_request:
   # The nightly run uses no caches.
   schedule:
@@ -55,17 +56,61 @@ jobs:
           path: build/reports
 
   wheel:
-    runs-on: ubuntu-latest
-    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { system: linux-x86_64, runner: ubuntu-24.04 }
+          - { system: linux-aarch64, runner: ubuntu-24.04-arm }
+          - { system: macos-arm64, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - name: The tag must equal the version
+        if: github.ref_type == 'tag'
+        run: |
+          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "The tag is $GITHUB_REF_NAME, but the version in Cargo.toml needs v$version" >&2
+            exit 1
+          fi
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      # The Makefile chooses Zig for Linux and MACOSX_DEPLOYMENT_TARGET for macOS, and runs scripts/check-wheel.
       - run: make wheel
       - uses: actions/upload-artifact@v4
         with:
-          name: wheel
+          name: wheel-${{ matrix.system }}
           path: dist/noria-*.whl
+          if-no-files-found: error
+
+  # Only this job may write to the repository, and it runs none of the repository's code.
+  release:
+    if: github.ref_type == 'tag'
+    needs: [ci, wheel]
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: wheel-*
+          merge-multiple: true
+          path: dist
+      - name: Attach the wheels to the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          if gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1; then
+            gh release upload "$GITHUB_REF_NAME" dist/noria-*.whl
+          else
+            case $GITHUB_REF_NAME in *-*) early=true ;; *) early=false ;; esac
+            gh release create "$GITHUB_REF_NAME" dist/noria-*.whl --verify-tag --prerelease="$early" \
+              --title "Noria ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes."
+          fi
