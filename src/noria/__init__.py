@@ -13,6 +13,23 @@ import sys
 
 from noria.old_paths import OldPaths
 
+_ON_WINDOWS = "Noria runs on Windows only inside WSL 2: run `wsl --install`, and install Noria there"
+
+
+def _is_command() -> bool:
+    """Return whether this process is the ``noria`` command, whose launcher imports this package first."""
+    program = sys.argv[0] if sys.argv else ""
+    if program == "-m":
+        return "noria.cli.main" in sys.orig_argv
+    name = program.replace("\\", "/").rpartition("/")[2]
+    return name.lower() in ("noria", "noria.exe", "noria-script.py")
+
+
+if sys.platform == "win32":
+    if _is_command():
+        sys.exit(f"error: {_ON_WINDOWS}")
+    raise ImportError(_ON_WINDOWS)
+
 sys.meta_path.insert(0, OldPaths)
 
 _modules: dict[str, str] = {}
