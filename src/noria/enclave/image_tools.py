@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.primitives.errors import Error
+from noria.primitives.system import require_linux
 
 GRAMINE_VERSION: Final = "1.9"
 INSTALL_GRAMINE: Final = f"install the package of Gramine {GRAMINE_VERSION} from gramineproject.io"
@@ -35,6 +36,7 @@ class Gramine:
     @classmethod
     def find(cls) -> Gramine:
         """Find the supported version on the ``PATH``, or raise `EnclaveUnavailable`."""
+        require_linux("an enclave's image")
         launcher = shutil.which("gramine-sgx")
         if launcher is None:
             raise EnclaveUnavailable("Gramine is not installed", INSTALL_GRAMINE)

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from noria.enclave.image import SIZES_GIB
 from noria.enclave.image_tools import EnclaveUnavailable, run_tool
 from noria.primitives.checks import CheckResult
+from noria.primitives.system import require_linux
 from noria.primitives.types import GIB, MIB
 
 DEVICE: Final = "/dev/sgx_enclave"
@@ -53,6 +54,7 @@ class Machine:
     @classmethod
     def read(cls, root: Path = Path("/")) -> Machine:
         """Inspect the machine. A file that cannot be read counts as empty."""
+        require_linux("running an enclave")
         processor = _fields(_read(root / "proc/cpuinfo").split("\n\n")[0])
         flags = frozenset(processor.get("flags", "").split())
         cpuid: dict[str, str] = {}

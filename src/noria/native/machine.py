@@ -32,6 +32,7 @@ from noria.native.jail.watch import Storage, Watch, out_of_memory
 from noria.native.outputs import split_result, with_checkpoint
 from noria.native.programs import add_programs
 from noria.primitives.disk.file_lock import try_lock
+from noria.primitives.system import require_linux
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import FolderSource
 from noria.work.units.logs import OnLog
@@ -168,9 +169,12 @@ class Machine:
         If no jail starts.
     ValueError
         If a setting is invalid, or another process uses the folder.
+    NeedsLinux
+        On any other system.
     """
 
     def __init__(self, settings: MachineSettings, packages: Installer | None) -> None:
+        require_linux("a jail for native calls")
         self.settings = settings
         self._packages = packages
         self._folder = settings.folder.absolute() / "jails"

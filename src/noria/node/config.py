@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
@@ -15,6 +16,7 @@ from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
 from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
 from noria.primitives.machine.share import Share, check_share
+from noria.primitives.system import require_linux
 
 PORT_MAX: Final = 65_535
 WORKERS_MAX: Final = 1_024
@@ -28,6 +30,13 @@ KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500
 FLEET_SETTINGS: Final = ("agents", "agents_host", "agents_only", "batch")
+LINUX_SETTINGS: Final = {
+    "native": "--native",
+    "enclave": "--enclave",
+    "when_idle": "--when-idle",
+    "batch": "--batch",
+}
+"""The settings that work only on Linux, with their flags. GPUs take effect only with ``native``."""
 _MULTIADDRESS: Final = re.compile(
     r"/(?P<kind>ip4|ip6|dns|dns4|dns6)/(?P<host>[^/\s]{1,253})/tcp/(?P<port>\d{1,5})"
     r"(/p2p/[1-9A-HJ-NP-Za-km-z]{1,128})?"
@@ -227,7 +236,10 @@ class NodeConfig:
         ------
         InvalidSetting
             If a value is out of bounds or requires a setting that is missing.
+        NeedsLinux
+            If this system cannot honour a setting.
         """
+        check_system({name: getattr(self, name) for name in LINUX_SETTINGS})
         _within("rpc_port", self.rpc_port, 0, PORT_MAX)
         _within("workers", self.workers, 1, WORKERS_MAX)
         _within("peers", self.peers, 0, PEERS_MAX)
@@ -333,6 +345,13 @@ class NodeConfig:
     def takes_jobs(self) -> bool:
         """Whether the miner accepts jobs from requesters."""
         return self.mine_jobs and self.miner_account_keystore is not None
+
+
+def check_system(settings: Mapping[str, object]) -> None:
+    """Raise `NeedsLinux` if one of a node's settings does not work on this system."""
+    for name, flag in LINUX_SETTINGS.items():
+        if settings.get(name):
+            require_linux(flag)
 
 
 def check_start(checkpoint: str | None, *, replays: bool) -> None:

@@ -16,6 +16,7 @@ from noria.node.config import NodeConfig
 from noria.node.config_sources import ENVIRONMENT_PREFIX
 from noria.operate.miner.folder import MustStayStopped
 from noria.primitives.errors import BadArgument
+from noria.primitives.system import require_linux
 
 NORIA: Final = (sys.executable, "-P", "-m", "noria.cli.main")
 DESCRIPTIONS: Final = {"mine": "Noria miner", "node": "Noria node", "agent": "Noria agent"}
@@ -39,7 +40,10 @@ def command_unit(name: str, options: Sequence[str], *, is_system: bool) -> str:
     ------
     BadArgument
         If a unit cannot name the user or the folder.
+    NeedsLinux
+        On any other system.
     """
+    require_linux("a systemd service")
     # The last slash protects a final space or backslash, because this setting has no quotes.
     service = [f"WorkingDirectory={_plain(str(Path.cwd()), 'folder').rstrip('/')}/"]
     if is_system:

@@ -19,6 +19,7 @@ from noria.market.requester.errors import BudgetSpent
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.executor import NativeExecutor
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.system import require_linux
 
 _SANDBOX_OPTIONS: Final = (
     "confidence",
@@ -86,7 +87,11 @@ def run_lines(
         If the job has an option that needs the sandbox.
     OperationError
         If a line has failed, the budget is spent, or the folder belongs to another run.
+    NeedsLinux
+        If the calls are local, on any other system.
     """
+    if command.is_local:
+        require_linux("--native with --local")
     for name in _SANDBOX_OPTIONS:
         if job.options.get(name) is not None:
             raise BadArgument(f"{name} does not work with a native command: remove the option")

@@ -12,6 +12,7 @@ import typer
 from noria.cli.mining.native import find_interpreter
 from noria.cli.shared.output import warn
 from noria.primitives.errors import BadArgument
+from noria.primitives.system import require_linux
 
 if TYPE_CHECKING:
     from noria.fleet.native.lending import NativeLoan
@@ -66,6 +67,7 @@ class AgentNativeOptions:
             ):
                 raise BadArgument("--gpus, --native-path, -python, -hide and -storage need --native: add it")
             return None
+        require_linux("--native")
         from noria.fleet.native.lending import NativeLoan
 
         warn(WARNING)

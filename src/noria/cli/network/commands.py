@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -42,6 +43,7 @@ from noria.operate.network.local import (
 from noria.operate.network.local_nodes import Until, node_status
 from noria.operate.network.upgrade.local import report_forks
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.system import require_linux
 
 app = typer.Typer(help="Run a network on this machine, or on the machines of a group.", no_args_is_help=True)
 app.add_typer(group.app)
@@ -132,13 +134,12 @@ def up(
     if member is not None:
         _check_for_group(folder, member, local, bool(reporting), hosting)
     agents = fleet.settings(saved_fleet(folder) if member is None else member.fleet, is_off=no_agents)
-    programs = install_programs(reporter_program)
     report = printer(json_output)
     if member is not None:
         from noria.cli.network.group import operating
         from noria.operate.network.group import process
 
-        process.change_reporter_programs(folder, programs, report)
+        process.change_reporter_programs(folder, install_programs(reporter_program), report)
         member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
         member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
@@ -151,10 +152,10 @@ def up(
         science=science,
         gateway=GATEWAY_PORT if given is None else 0,
         hosting=hosting,
-        programs=programs,
         fleet=agents,
         settings=reporting | native.settings(folder, fleet=agents) | sharing.settings(),
     )
+    options = replace(options, programs=install_programs(reporter_program))
     return announce(start_network(folder, options, report, until, wait_seconds), folder)
 
 
@@ -294,7 +295,8 @@ def partition(
 def _check_for_group(
     folder: Path, member: Member, local_flag: str | None, has_oracle: bool, hosting: bool | None
 ) -> None:
-    """Raise `BadArgument` for the options of `up` that only a local network takes."""
+    """Raise `BadArgument` for the options of `up` that only a local network takes, or `NeedsLinux`."""
+    require_linux("a group's miner")
     if local_flag:
         raise BadArgument(
             f"{folder} holds a group, and {local_flag} makes a local network: pass another --dir"

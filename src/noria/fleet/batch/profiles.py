@@ -17,6 +17,7 @@ from noria.fleet.batch.systems import SYSTEMS
 from noria.fleet.tickets import CORES_MAX
 from noria.primitives.errors import BadArgument
 from noria.primitives.sizes import BYTE_UNITS, quantity
+from noria.primitives.system import require_linux
 from noria.primitives.text import as_utf8, one_line
 from noria.primitives.times import DAY_SECONDS, duration_seconds
 
@@ -107,7 +108,8 @@ class _Table(msgspec.Struct, kw_only=True):
 
 
 def require_parsl() -> None:
-    """Raise `InvalidProfile` if the extra is not installed."""
+    """Raise `InvalidProfile` if the extra is not installed, or `NeedsLinux`."""
+    require_linux("a batch system")
     if find_spec("parsl") is None:
         raise InvalidProfile("batch systems need Parsl: run `pip install '.[batch]'` in Noria's clone")
 

@@ -29,7 +29,8 @@ from noria.node.storage.bls_keystore import write_keystore
 from noria.node.storage.node_folder import SEED_BYTES, NodeFolder
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import BlsSecretKey, PrivateKey
-from noria.primitives.machine.limits import total_cores
+from noria.primitives.system import require_linux
+from noria.primitives.system.limits import total_cores
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import SCIENCE, ensure_installed
@@ -89,7 +90,9 @@ class NetworkPlan:
     gateway: int | None = None
 
     def __post_init__(self) -> None:
-        """Raise `NetworkError` if a value is out of bounds."""
+        """Raise `NetworkError` if a value is out of bounds, or `NeedsLinux`."""
+        if self.enclaves:
+            require_linux("--enclaves")
         if not 1 <= self.nodes <= NODES_MAX:
             raise NetworkError(f"the number of nodes must be 1 to {NODES_MAX}, not {self.nodes}")
         if not 1 <= self.units <= TILES:

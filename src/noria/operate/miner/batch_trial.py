@@ -34,6 +34,7 @@ from noria.operate.miner.agents import fleet_folder
 from noria.operate.miner.folder import known_folders
 from noria.primitives.errors import BadArgument, Error, OperationError, bad_argument
 from noria.primitives.formatting import count_of
+from noria.primitives.system import require_linux
 from noria.primitives.times import format_duration
 from noria.work.folders import compiled_folder
 from noria.work.pool.handle import Outcome
@@ -49,7 +50,8 @@ class StepFailed(OperationError):
 
 
 def find_site(file: Path | None, folder: Path | None, host: str | None, port: int | None) -> Site:
-    """Return the miner's settings, changed by the given ones, or raise `BadArgument`."""
+    """Return the miner's settings, changed by the given ones, or raise `BadArgument` or `NeedsLinux`."""
+    require_linux("a batch system")
     site = None
     with suppress(*(() if folder else (BadArgument,))):
         site = read_site(fleet_folder(folder))

@@ -10,6 +10,7 @@ from typing import Any
 from noria.enclave.image_tools import EnclaveUnavailable
 from noria.enclave.machine import plan_launch
 from noria.primitives.errors import OperationError, bad_argument
+from noria.primitives.system import require_linux
 
 
 def check_enclave_machine(cores: int, *, is_local: bool) -> None:
@@ -31,6 +32,7 @@ def offered_gpus(settings: Mapping[str, Any]) -> list[str]:
 
 def try_jail(settings: Mapping[str, Any], keys: Path) -> None:
     """Start a jail that hides the folder `keys`, or raise `BadArgument` or `JailUnavailable`."""
+    require_linux("--native")
     from noria.native.machine import Machine, MachineSettings
 
     paths = tuple(map(Path, settings.get("native_paths", ())))

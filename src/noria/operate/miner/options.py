@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from noria.primitives.machine.limits import total_cores
+from noria.node.config import check_system
+from noria.primitives.system.limits import total_cores
 
 CAPACITY_MAX: Final = 2**96 - 1
 """Highest capacity, in fuel per epoch. The registry stores the sum of all capacities in 96 bits."""
@@ -51,6 +52,10 @@ class MiningOptions:
     native: Mapping[str, Any] = field(default_factory=dict)
     fleet: Mapping[str, Any] = field(default_factory=dict)
     sharing: Mapping[str, Any] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        """Raise `NeedsLinux` if this system cannot honour a term."""
+        check_system({"enclave": self.enclave, **self.native, **self.fleet, **self.sharing})
 
 
 def usable_cores(wanted: int) -> int:

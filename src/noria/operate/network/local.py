@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.client.providers.local_network import pointed_folder, pointer_file
-from noria.node.config import FLEET_SETTINGS
+from noria.node.config import FLEET_SETTINGS, check_system
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import NodeLauncher, partition, stop_nodes
 from noria.node.devnet.settings import change_settings
@@ -27,6 +27,7 @@ from noria.operate.network.reporter_programs import with_programs
 from noria.operate.reports import Report
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import BadArgument
+from noria.primitives.system import require_linux
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Hash32
 from noria.work.runtimes import install_or_warn
@@ -63,6 +64,12 @@ class LocalOptions:
     programs: tuple[Hash32, ...] | None = None
     settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
     fleet: Mapping[str, Any] | None = None
+
+    def __post_init__(self) -> None:
+        """Raise `NeedsLinux` if this system cannot honour an option."""
+        if self.enclaves:
+            require_linux("--enclaves")
+        check_system({**self.settings, **(self.fleet or {})})
 
     @property
     def is_native(self) -> bool:
@@ -191,6 +198,8 @@ def _launch(folder: Path, options: LocalOptions, report: Report) -> Network:
 
 def _reopen(folder: Path, options: LocalOptions) -> Network:
     network = load_network(folder.absolute())
+    if network.has_simulated_enclaves:
+        require_linux(f"the network in {folder}, which has enclaves,")
     for option, is_missing in (
         ("--enclaves", options.enclaves and not network.has_simulated_enclaves),
         ("--science", options.science and not network.has_science),

@@ -25,8 +25,9 @@ from noria.native.machine import JailUnavailable
 from noria.operate.miner.events import Event, EventReporter
 from noria.primitives.errors import BadArgument
 from noria.primitives.machine.availability import is_idle
-from noria.primitives.machine.limits import total_cores, total_memory_bytes
 from noria.primitives.machine.share import MEMORY_SHARE, UNIT_BYTES, check_share
+from noria.primitives.system import require_linux
+from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.text import one_line
 from noria.work.folders import compiled_folder
 from noria.work.workers import WorkerPool
@@ -74,7 +75,10 @@ def serve_agent(settings: AgentSettings, on_event: Callable[[Event], None]) -> N
         If the ticket or a folder is unusable.
     AgentRefused, MinerUnreachable
         If the miner does not take the agent, or does not answer.
+    NeedsLinux
+        On any other system.
     """
+    require_linux("an agent")
     reporter = EventReporter(on_event)
     ticket = read_ticket(settings.ticket)
     if settings.ticket.stat().st_mode & stat.S_IROTH:

@@ -8,8 +8,9 @@ from typing import Final
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.machine.availability import Availability
 from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
-from noria.primitives.machine.limits import total_cores, total_memory_bytes
 from noria.primitives.machine.priority import job_niceness
+from noria.primitives.system import require_linux
+from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.types import GIB
 
 MEMORY_SHARE: Final = 0.75
@@ -44,7 +45,11 @@ def check_share(memory_bytes: int | None, hours: str | None, when_idle: bool) ->
     ------
     BadArgument
         If a value is invalid, or this machine cannot honour it.
+    NeedsLinux
+        With `when_idle` on another system.
     """
+    if when_idle:
+        require_linux("--when-idle")
     if memory_bytes is not None and not UNIT_BYTES <= memory_bytes <= total_memory_bytes():
         raise BadArgument(
             f"--memory is {memory_bytes >> 20:,} MiB: give at least 1 GiB, and at most the "

@@ -60,8 +60,8 @@ def create(
     from noria.operate.network.group import creating, process
 
     report = printer(json_output)
-    programs = install_programs(reporter_program)
     folder, saved = creating.find_creator(options.folder, name, machines, science=science)
+    programs = install_programs(reporter_program)
     member = options.apply(saved, science=science or None)
     if has_chain(folder):
         if member != saved:

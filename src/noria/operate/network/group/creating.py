@@ -32,6 +32,7 @@ from noria.operate.network.group.inviting import describe
 from noria.operate.reports import Progress, Report
 from noria.operate.systemd import NORIA
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.system import require_linux
 from noria.primitives.types import Hash32
 from noria.work.runtimes import RuntimeProblem, installed
 
@@ -62,6 +63,7 @@ def find_creator(
     given: Path | None, name: str, machines: int | None, *, science: bool
 ) -> tuple[Path, Member]:
     """Return the folder of a group's creator and its saved or first settings, or raise `BadArgument`."""
+    require_linux("creating a group")
     if not re.fullmatch(NAME, name):
         raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
     if machines is not None and machines > FOUNDERS_MAX:
@@ -77,6 +79,7 @@ def find_creator(
 
 def create_member(folder: Path, member: Member, plan: LobbyPlan, report: Report) -> Member:
     """Found a group, and return the creator's settings for `process.start`."""
+    require_linux("creating a group")
     if member.science:
         report("info", "Preparing python-science. The first time, this takes several minutes.")
         install_science()

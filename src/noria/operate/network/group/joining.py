@@ -17,6 +17,7 @@ from noria.operate.network.group.candidate import Candidate
 from noria.operate.network.group.folder import Member, has_chain, load_member, require_unused
 from noria.operate.network.group.using import replace_invitation
 from noria.operate.reports import Progress, Report
+from noria.primitives.system import require_linux
 
 
 def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -> Member:
@@ -27,6 +28,7 @@ def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -
     BadArgument
         If the folder holds another group.
     """
+    require_linux("a group's miner")
     member = saved
     if saved is not None and invited.code not in (saved.code, saved.invited_by.partition("/")[2]):
         member = asyncio.run(with_invitation(saved, invited)) if has_chain(folder) else None
@@ -41,6 +43,7 @@ def join_member(
     folder: Path, member: Member, invited: Invitation, wait_seconds: float, report: Report
 ) -> Member:
     """Join a group unless the node is connected with these settings. Return those for `process.start`."""
+    require_linux("a group's miner")
     if member == load_member(folder) and process.has_peers(folder, member):
         return member
     process.stop_for_restart(folder, report)

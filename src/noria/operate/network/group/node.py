@@ -31,6 +31,7 @@ from noria.operate.network.group.using import select_own_network
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.error_text import describe
 from noria.primitives.errors import OperationError
+from noria.primitives.system import require_linux
 from noria.rpc.methods.group import group_registry
 from noria.rpc.registry import Registry
 from noria.rpc.server import RpcServer
@@ -103,6 +104,7 @@ def run_member(folder: Path, member: Member, on_event: Callable[[Event], None] |
 
     With `on_event`, the node also becomes this user's network. Otherwise it writes only to its folder.
     """
+    require_linux("a group's miner")
     with MineFolder(folder) as home:
         os.chdir(home.path)
         recorder = _StateRecorder(home.path, on_event)

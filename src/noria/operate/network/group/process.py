@@ -42,6 +42,7 @@ from noria.operate.reports import Progress, Report
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
+from noria.primitives.system import require_linux
 from noria.primitives.types import Hash32
 
 STALL_SECONDS: Final = 150.0
@@ -67,6 +68,7 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
 
     A failure or Ctrl-C stops the node that this call has started.
     """
+    require_linux("a group's miner")
     require_chain(folder, member)
     is_ours = running_pid(folder) is None
     try:
