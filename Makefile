@@ -47,6 +47,8 @@ ENCLAVE_ARGUMENTS ?=
 # Cargo runs tests in their crate's folder, so a relative path would not do.
 override NORIA_FIXTURES := $(abspath $(NORIA_FIXTURES))
 export NORIA_FIXTURES NORIA_RELEASED
+# scripts/build_backend.py wraps maturin.
+export MATURIN_NO_MISSING_BUILD_BACKEND_WARNING := 1
 # Tests start hundreds of processes. Without cached bytecode, each would compile Noria's sources again.
 unexport PYTHONDONTWRITEBYTECODE
 

@@ -166,7 +166,11 @@ fn packet(topic: &str, data: &[u8]) -> Vec<u8> {
 }
 
 fn memory() -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
+        let pid = std::process::id().to_string();
+        let listed = std::process::Command::new("ps").args(["-o", "rss=", "-p", &pid]).output().unwrap();
+        return String::from_utf8(listed.stdout).unwrap().trim().parse::<usize>().unwrap() * 1024;
+    };
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() * 1024
 }

@@ -126,9 +126,9 @@ impl Cache {
     /// # Errors
     /// [`CacheError::NoExec`] if it is mounted `noexec`.
     pub fn check_executable(&self) -> Result<(), CacheError> {
-        let mount = rustix::fs::statvfs(&self.directory)
-            .map_err(|error| CacheError::Io { path: self.directory.clone(), error: error.into() })?;
-        if mount.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC) {
+        let is_forbidden = crate::engine::system::forbids_code(&self.directory)
+            .map_err(|error| CacheError::Io { path: self.directory.clone(), error })?;
+        if is_forbidden {
             return Err(CacheError::NoExec(self.directory.clone()));
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! A unit that runs on recycled pages sees nothing of the units before it.
 
-#[path = "../src/engine/pages.rs"]
+#![cfg(all(target_os = "linux", not(feature = "portable")))]
+
+#[path = "../src/engine/linux/pages.rs"]
 mod pages;
 
 use std::sync::atomic::{AtomicBool, Ordering};

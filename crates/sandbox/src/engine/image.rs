@@ -5,12 +5,11 @@
 use std::fs::File;
 use std::io::Write;
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use wasmtime::{Error, Instance, Memory, Store};
 
-use super::MachineError;
 use super::wasmtime::Stopped;
+use super::{MachineError, system};
 
 /// The pointer and length of a script.
 type Script = (i32, i32);
@@ -63,7 +62,7 @@ fn no_memory(error: impl ToString) -> MachineError {
 
 impl Image {
     pub(super) fn new(memory: &[u8]) -> Result<Self, MachineError> {
-        let mut file = File::from(memfd_create("noria-image", MemfdFlags::CLOEXEC).map_err(no_memory)?);
+        let mut file = system::unnamed_file().map_err(no_memory)?;
         file.write_all(memory).map_err(no_memory)?;
         Ok(Self { file, bytes: memory.len() })
     }

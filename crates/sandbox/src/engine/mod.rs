@@ -16,12 +16,13 @@
 
 mod image;
 mod model_step;
-mod pages;
-mod recycling;
 mod reserved;
 mod stack;
 pub(crate) mod state;
 mod streaming;
+#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "linux/mod.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), path = "portable.rs")]
+pub(crate) mod system;
 mod wasmi;
 mod wasmtime;
 

@@ -14,10 +14,10 @@ use wasmtime::{
 };
 
 use super::image::{Entry, Image};
-use super::recycling::Recycler;
 use super::reserved::Reservations;
 use super::stack::with_guest_stack;
 use super::state::{End, MEMORY_MAX, Run, define_imports};
+use super::system::Recycler;
 use super::{CompileError, Compiled, Engine, EngineKind, Listener, MachineError, Started};
 use crate::float_mode;
 use crate::info::ModuleInfo;
@@ -74,7 +74,7 @@ impl Wasmtime {
             return Err(CompileError::NotACommand("`_start` is missing or has the wrong type".into()));
         }
         // The other engines always use new pages, so that they also cross-check the recycling.
-        let recycler = (self.kind == EngineKind::Wasmtime).then(Recycler::new);
+        let recycler = (self.kind == EngineKind::Wasmtime).then(Recycler::new).flatten();
         Ok(Arc::new(Program { kind: self.kind, instance, recycler, image: None, entry: Entry::Command }))
     }
 
@@ -117,6 +117,8 @@ fn settings(kind: EngineKind) -> Result<Config, Error> {
         .max_wasm_stack(GUEST_STACK)
         .async_stack_size(THREAD_STACK)
         .memory_init_cow(true)
+        // Mach ports, the default on macOS, do not survive a fork.
+        .macos_use_mach_ports(false)
         // Guest backtraces are never shown, and their tables would enlarge the compiled code.
         .wasm_backtrace_max_frames(None)
         .generate_address_map(false)
@@ -352,7 +354,7 @@ impl Compiled for Program {
                 return Ok((outcome, None));
             }
             let (image, bytes) = (Some(Image::new(used.memory())?), used.memory().len());
-            let recycler = self.recycler.as_ref().map(|_| Recycler::new());
+            let recycler = self.recycler.as_ref().and_then(|_| Recycler::new());
             let program = Self { kind: self.kind, instance: self.instance.clone(), recycler, image, entry: used.entry };
             Ok((outcome, Some((Arc::new(program) as Arc<dyn Compiled>, bytes))))
         })
@@ -465,6 +467,7 @@ impl Instance {
         self.store.data().memory.map(|memory| memory.data(&self.store)).unwrap_or_default()
     }
 
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(super) fn memory_mut(&mut self) -> &mut [u8] {
         self.store.data().memory.map(|memory| memory.data_mut(&mut self.store)).unwrap_or_default()
     }

@@ -1,5 +1,6 @@
 //! The rules of units with a folder (`docs/protocol/sandbox.md`, "Folders").
 
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only the comparison with Linux makes every call"))]
 mod guest;
 mod hostile;
 #[cfg(target_os = "linux")]

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::mm::{Advice, MprotectFlags, MremapFlags, madvise, mprotect, mremap_fixed};
 use rustix::param::page_size;
 
-use super::{Instance, MachineError, pages};
+use super::pages;
+use crate::engine::{Instance, MachineError};
 use crate::unit::Outcome;
 
 /// The most written memory that a process keeps between units.
@@ -28,7 +29,7 @@ static LATEST: Mutex<Option<(u64, Option<Kept>)>> = Mutex::new(None);
 static KERNEL_REFUSES: AtomicBool = AtomicBool::new(false);
 
 /// Recycles the pages of one loaded program.
-pub(super) struct Recycler {
+pub(in crate::engine) struct Recycler {
     program: u64,
     is_unsuitable: AtomicBool,
     caller_cleans_up: AtomicBool,
@@ -47,14 +48,14 @@ struct Spare {
 }
 
 impl Recycler {
-    pub(super) fn new() -> Self {
+    pub(in crate::engine) fn new() -> Option<Self> {
         static PROGRAMS: AtomicU64 = AtomicU64::new(0);
         let program = PROGRAMS.fetch_add(1, Ordering::Relaxed);
-        Self { program, is_unsuitable: AtomicBool::new(false), caller_cleans_up: AtomicBool::new(false) }
+        Some(Self { program, is_unsuitable: AtomicBool::new(false), caller_cleans_up: AtomicBool::new(false) })
     }
 
     /// Calls `run` with an unused instance that `prepare` has made, now or after the previous unit.
-    pub(super) fn run(
+    pub(in crate::engine) fn run(
         &self,
         prepare: impl Fn() -> Result<Instance, MachineError>,
         run: impl FnOnce(&mut Instance) -> Result<Outcome, MachineError>,
@@ -78,7 +79,7 @@ impl Recycler {
     }
 
     /// Recycles the pages of the last unit. From the first call on, `run` leaves that to this method or the next unit.
-    pub(super) fn clean_up(&self, prepare: impl Fn() -> Result<Instance, MachineError>) {
+    pub(in crate::engine) fn clean_up(&self, prepare: impl Fn() -> Result<Instance, MachineError>) {
         self.caller_cleans_up.store(true, Ordering::Relaxed);
         if let Some(kept) = self.exchange(None) {
             self.exchange(self.spare(kept, prepare).map(Kept::Spare));
@@ -86,7 +87,7 @@ impl Recycler {
     }
 
     /// Frees what the last unit has left.
-    pub(super) fn discard(&self) {
+    pub(in crate::engine) fn discard(&self) {
         self.exchange(None);
     }
 
