@@ -18,6 +18,7 @@ from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import Output, interruptible, note
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.hosted_app import HostedApp, Installed
+from noria.hosting.client.local_names import browser_advice
 from noria.hosting.client.packing import pack
 from noria.hosting.client.terms import Terms
 
@@ -139,6 +140,8 @@ async def restore(
 
 
 def _describe(installed: Installed) -> Output:
+    if advice := browser_advice(installed.url or ""):
+        note(advice)
     record = installed.app
     hosts = "three" if installed.hosts == 3 else "two"
     summary = f"version {installed.version}, {hosts} hosts, {paid_for(record)}"

@@ -11,6 +11,7 @@ import uvloop
 from noria.cli.run.display import show_log
 from noria.cli.shared.command import command
 from noria.cli.shared.output import note
+from noria.hosting.client.local_names import browser_advice
 from noria.hosting.client.packing import Packed, pack
 from noria.node.logs import configure_logging
 from noria.operate.servers.local_app import serve_app
@@ -60,6 +61,8 @@ def run(
 
     def announce(url: str) -> None:
         print(url, flush=True)
+        if advice := browser_advice(url):
+            note(advice)
         note(f"the state is in {folder}; delete that folder to start afresh. Press Ctrl-C to stop")
 
     uvloop.run(serve_app(packed, port, folder, show_log, announce))
