@@ -24,7 +24,7 @@ def test_all_crates_and_their_tests_compile_for_apples_processors():
     }
     run(
         "cargo", "check", "--release", "--workspace", "--all-targets", "--locked",
-        "--target=aarch64-apple-darwin", f"--target-dir={TARGETS}",
+        "--target=aarch64-apple-darwin", f"--target-dir={TARGETS / 'macos'}",
         cwd=REPOSITORY, env=environment, timeout_seconds=BUILD_SECONDS,
     )  # fmt: skip
 
