@@ -20,6 +20,7 @@ TEST_PACKAGES = (
     "gguf",
     "httpx",
     "hypothesis",
+    "joblib",
     "numpy",
     "pytest",
     "pytest-asyncio",

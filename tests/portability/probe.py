@@ -29,7 +29,7 @@ def answer(family, folder):
     installed = import_model(write_family(folder / family, family), ModelStore(folder / "store"))
     program = Sandbox(folder / "compiled", "wasmtime").load(installed.module(), blobs=installed.folder)
     miner = Miner(installed, LanguageModel.open(installed), program)
-    _, outcome = miner.answer(miner.request(temperature=0.8, seed=7, salt=bytes(32)))
+    _, outcome = miner.answer(miner.request(temperature=0.8, seed=7, salt=bytes(16)))
     with installed.model_path.open("rb") as model:
         version = int.from_bytes(model.read(12)[8:], "little")
     return [version, installed.program_id.hex(), outcome.output.hex(), outcome.fuel]

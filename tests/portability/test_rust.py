@@ -36,4 +36,4 @@ def test_the_sandboxs_tests_pass_on_its_portable_paths():
         cwd=REPOSITORY, timeout_seconds=BUILD_SECONDS,
     )  # fmt: skip
     assert "running 0 tests" in printed, "the feature has removed the recycling and its tests"
-    assert "everywhere::" in printed
+    assert "test fuel::" in printed
