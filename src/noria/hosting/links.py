@@ -7,10 +7,13 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
 
+from msgspec import Struct
+
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.hosting.messages import Call, encode
+from noria.hosting.messages import encode
 from noria.hosting.protocol import CALL_SECONDS, app_protocol
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
+from noria.network.config import ProtocolSpec
 from noria.network.errors import Refusal, RequestRefused, RequestTimeout, TransportError
 from noria.network.peers import PeerId
 from noria.network.transport import Handler, Request, TransportProtocol
@@ -33,13 +36,15 @@ class _Link:
 
 
 class Links:
-    """Dials hosts on demand. A node that hosts sets `local` to its own handler."""
+    """Dials hosts on demand, by default for hosting's protocol. A host sets `local` to its own handler."""
 
-    def __init__(self, access: ChainAccess, transport: TransportProtocol) -> None:
+    def __init__(
+        self, access: ChainAccess, transport: TransportProtocol, protocol: ProtocolSpec | None = None
+    ) -> None:
         self.access = access
         self.transport = transport
         self.local: Handler | None = None
-        self._protocol = app_protocol(access.genesis_root).name
+        self._protocol = (protocol or app_protocol(access.genesis_root)).name
         self._link = lru_cache(_LINKS_MAX)(lambda _: _Link())
 
     async def connect(self, miner: Address) -> PeerId:
@@ -62,7 +67,7 @@ class Links:
                     link.next_dial = clock() + REDIAL_SECONDS
         raise HostNotReached(f"the host 0x{miner.hex()} is not reachable: {link.problem}")
 
-    async def call(self, miner: Address, call: Call, seconds: float = CALL_SECONDS) -> bytes:
+    async def call(self, miner: Address, call: Struct, seconds: float = CALL_SECONDS) -> bytes:
         """Send a call once and return the encoded answer. Raise `TransportError`."""
         peer = await self.connect(miner)
         data = encode(call)

@@ -6,6 +6,7 @@ A version is a folder with a random salt::
     noria/adapter/        the guest's source, for Python
     noria/owner           the public key that signs the owner's commands, for Python
     noria/program.wasm    the module, for WASI
+    noria/service.json    the server's settings, for a native service
     packages/             the installed requirements, for Python
     app/                  the owner's files. A static site publishes these and no others.
 """
@@ -25,7 +26,7 @@ from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder, FolderId
 from noria.work.units.ids import BlobId
 
-Kind: TypeAlias = Literal["python", "wasi", "static"]
+Kind: TypeAlias = Literal["python", "wasi", "static", "native"]
 Read: TypeAlias = Callable[[BlobId], bytes]
 Root: TypeAlias = Annotated[FolderId, msgspec.Meta(min_length=32, max_length=32)]
 
@@ -83,6 +84,7 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
 
     A restore also replaces the `state`. `is_static` tells gateways, which cannot read secret settings, to
     check each file. The methods' `scope` names the chain and the lease, so that an order counts nowhere else.
+    `is_native` marks a service. Other orders leave it out, and so keep the bytes that release 0.3.0 knows.
     """
 
     number: Annotated[int, msgspec.Meta(gt=0, lt=1 << 62)]
@@ -90,6 +92,7 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
     state: Root | None = None
     is_static: bool = False
     signature: Annotated[bytes, msgspec.Meta(max_length=65)] = b""
+    is_native: bool = False
 
     def signed(self, scope: bytes, owner: PrivateKey) -> Update:
         """Return this order with the owner's signature."""
@@ -104,7 +107,8 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
 
     def encode(self) -> bytes:
         """Return at most 150 bytes."""
-        return msgspec.msgpack.encode(self)
+        fields = msgspec.structs.astuple(self)
+        return msgspec.msgpack.encode(fields if self.is_native else fields[:-1])
 
     @classmethod
     def decode(cls, data: bytes) -> Update:
@@ -120,4 +124,5 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
     def _digest(self, scope: bytes) -> Hash32:
         number, is_static = map(rlp.integer_to_bytes, (self.number, int(self.is_static)))
         fields = rlp.encode([scope, number, self.root, self.state or b"", is_static])
-        return blake3(b"noria/app-update/1" + fields)
+        tag = b"noria/service-update/1" if self.is_native else b"noria/app-update/1"
+        return blake3(tag + fields)

@@ -74,7 +74,7 @@ class Content:
         """Keep a folder of the owner, and return its missing chunks. Raises `InvalidFolder`."""
         folder = await asyncio.to_thread(Folder.parse, manifest, bytes_max=VERSION_BYTES_MAX)
         self._offers = [folder, *(each for each in self._offers if each != folder)][:2]
-        self._pin(folder.id)
+        self.pin(folder.id)
         await self.upload([manifest])
         return await asyncio.to_thread(self._store.missing, folder.chunks)
 
@@ -105,13 +105,13 @@ class Content:
             raise Refusal("this host lacks the chunk")
         for chunk, data in found.items():
             if pins and data.startswith(MANIFEST_TAG):
-                self._pin(chunk)
+                self.pin(chunk)
         return tuple(found.values())
 
     async def fetch(self, root: BlobId) -> Folder:
         """Copy a folder's missing chunks from the other hosts. Raises `ChunksMissing` or `InvalidFolder`."""
         if await self._copy({root: MANIFEST_BYTES_MAX}):
-            self._pin(root)
+            self.pin(root)
         folder = await asyncio.to_thread(self._store.folder, root)
         if folder.size > VERSION_BYTES_MAX:
             raise InvalidFolder(f"a folder has at most {VERSION_BYTES_MAX:,} bytes")
@@ -135,7 +135,8 @@ class Content:
         pinned = (root for root, until in self._pins.items() if until > loop_time())
         await asyncio.to_thread(self._store.sweep, [*held, *pinned], loop_time())
 
-    def _pin(self, root: BlobId) -> None:
+    def pin(self, root: BlobId) -> None:
+        """Keep a folder for an hour, or until `PINS_MAX` others follow."""
         self._pins.pop(root, None)
         self._pins = dict([*self._pins.items(), (root, loop_time() + PIN_SECONDS)][-PINS_MAX:])
 

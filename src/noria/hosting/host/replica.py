@@ -7,9 +7,10 @@ import secrets
 import sqlite3
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import count
 from typing import Final, NoReturn
 
@@ -39,13 +40,16 @@ from noria.hosting.messages import (
     encode,
 )
 from noria.hosting.runner import REQUEST_FUEL, START_FUEL, Runner
+from noria.hosting.snapshots import Snapshot
+from noria.hosting.state import state_of
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.errors import TransportError
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
+from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.clock import uptime_seconds
 from noria.primitives.types import Address, Hash32
-from noria.work.files.manifest import InvalidFolder
+from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.units.ids import BlobId
 from noria.work.units.receipts import Status as Outcome
 
@@ -56,6 +60,7 @@ EVENTS_MAX: Final = 256
 NOTES_BYTES_MAX: Final = 32 << 20
 """For the requests in the notes that wait for one host."""
 VERSIONS_KEPT: Final = 5
+STEP_DOWN_SILENCES: Final = 3
 FUEL_PER_SECOND: Final = 10**9
 """What a run costs that is ended before it has reported its fuel."""
 OVERDRAFT_MAX: Final = 10 * START_FUEL
@@ -68,7 +73,10 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Tools:
-    """What the replicas of one host share. `transact` sends a call unless the same one is under way."""
+    """What the replicas of one host share. `transact` sends a call unless the same one is under way.
+
+    `consents` tells whether this machine runs an owner's native services.
+    """
 
     key: PrivateKey
     caller: bytes
@@ -76,6 +84,8 @@ class Tools:
     runner: Runner
     timing: events.Timing
     transact: Callable[[bytes], None]
+    consents: Callable[[Address], Awaitable[bool]]
+    service_timing: events.Timing
 
 
 class Replica:
@@ -102,6 +112,9 @@ class Replica:
         self.heads: dict[Hash32, tuple[Certificate, float]] = {}
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
         # Leases must also expire while the machine sleeps.
+        self._kept = decode(store.record("kept") or encode({}), dict[BlobId, int])
+        """Further folders that must stay, each with the Unix time until which."""
+        self._silent_until = 0.0
         self._epoch = time.time() - uptime_seconds()
         self._member = Member(
             tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + uptime_seconds()
@@ -147,6 +160,22 @@ class Replica:
         return self._member.is_waiting
 
     @property
+    def may_serve(self) -> bool:
+        """Whether this host leads, and no other can have taken over. Only then may a service move bytes."""
+        is_current = self.is_seated and self.record.term.lease == self.app.lease
+        return is_current and self._epoch + uptime_seconds() < self._member.leads_until
+
+    @property
+    def is_service(self) -> bool:
+        """Whether the confirmed version is a native service."""
+        return _is_service(self.roots)
+
+    @property
+    def keeps_folders(self) -> bool:
+        """Whether `keep` forbids deleting the store."""
+        return any(until > time.time() for until in self._kept.values())
+
+    @property
     def versions(self) -> tuple[Update, ...]:
         """The updates whose versions this host keeps, newest first."""
         return self._versions
@@ -165,6 +194,20 @@ class Replica:
         """Pass an event to the rules. It is lost if too many wait for the disk."""
         if self.is_seated and self._events.qsize() < EVENTS_MAX:
             self._events.put_nowait(event)
+
+    async def keep(self, roots: Sequence[BlobId], until: int) -> None:
+        """Keep stored folders until a Unix time, even if the seat is lost. They replace the earlier ones."""
+        self._kept = dict.fromkeys(roots, until)
+        await asyncio.to_thread(self.store.save, {}, {"kept": encode(self._kept)})
+
+    def step_down(self) -> None:
+        """Send no notes until the other members must have dropped this host."""
+        self._silent_until = loop_time() + STEP_DOWN_SILENCES * self._tools.service_timing.silence
+
+    def add_log(self, text: bytes) -> None:
+        """Append untrusted text to this host's log."""
+        for at in range(0, len(text), LOG_ENTRY_BYTES_MAX):
+            self._lines.append((int(time.time()), text[at : at + LOG_ENTRY_BYTES_MAX]))
 
     async def read(self) -> Serve:
         """Wait for the head at which a read runs."""
@@ -235,7 +278,7 @@ class Replica:
                 self._staged = None
                 await asyncio.to_thread(self.store.save, chunks, {"member": encode(record)})
                 self._whole = whole
-            case events.Send(host, note):
+            case events.Send(host, note) if loop_time() >= self._silent_until:
                 if host not in self._notes:
                     self._notes[host] = deque(maxlen=512)
                     self._tasks.spawn(self._send(host))
@@ -313,6 +356,12 @@ class Replica:
             for folder in filter(None, (version, state)):
                 if not await asyncio.to_thread(self.store.has_sizes, folder):
                     return Finished(None, refusal=400)
+            if roots.update and update.is_native != _is_service(roots):
+                return Finished(None, refusal=409)
+            if update.is_native:
+                return await self._install_service(run, write, version, state)
+        elif _is_service(roots):
+            return await self._take_snapshot(roots, write)
         elif not roots.update or Update.decode(roots.update).is_static:
             return Finished(None, refusal=405)
         elif run.may_refuse and (self.app.is_frozen or not self.meter.allows()):
@@ -334,6 +383,30 @@ class Replica:
         self.problem = ""
         return Finished(roots, response)
 
+    async def _install_service(
+        self, run: Run, write: Write, version: Folder, state: Folder | None
+    ) -> Finished:
+        """Apply a native update. Only the leader's consent counts, because all members need one result."""
+        if run.may_refuse and not (self.app.allowed and await self._tools.consents(self.app.owner)):
+            return Finished(None, refusal=403)
+        if state is None and run.roots.update:
+            state = (await self.content.load(run.roots)).state
+        elif state is None:
+            state = state_of((), blake3(b"noria/app-key/1" + write.nonce))
+        roots = Roots(version.id, state.id, state.id, run.roots.start_time, write.update)
+        self._staged = roots, {state.id: state.manifest}
+        return Finished(roots)
+
+    async def _take_snapshot(self, old: Roots, write: Write) -> Finished:
+        if (snapshot := Snapshot.following(write.request, self.record.term, old)) is None:
+            return Finished(None, refusal=409)
+        state = await self.content.fetch(BlobId(snapshot.state))
+        if not await asyncio.to_thread(self.store.has_sizes, state):
+            return Finished(None, refusal=400)
+        roots = Roots(old.version, state.id, state.id, snapshot.full_at, old.update)
+        self._staged = roots, {}
+        return Finished(roots)
+
     # ------------------------------------------------------------ upkeep
 
     def _others(self) -> list[Address]:
@@ -345,6 +418,9 @@ class Replica:
         self.record = record = self._member.record
         for each in filter(None, (record.entry.certificate if record.entry else None, record.confirmed)):
             self.heads[each.head.hash] = each, loop_time()
+        if record.entry and _is_service(record.entry.head.roots):
+            # A takeover loses data, so a local network's short timeouts would do harm.
+            self._member.use_timing(self._tools.service_timing)
         if record.confirmed and self._tools.key.address in record.confirmed.head.members:
             self.payable = record.confirmed
         if self.roots.update and not (self._versions and self._versions[0].encode() == self.roots.update):
@@ -388,7 +464,8 @@ class Replica:
     async def _sweep(self) -> None:
         """Delete unused chunks, and copy the older versions that this host has missed."""
         held = (root for roots in (*self._member.held, self._whole) for root in folders_of(roots))
-        await self.content.sweep([*held, *(each.root for each in self._versions)])
+        kept = self._kept if self.keeps_folders else ()
+        await self.content.sweep([*held, *kept, *(each.root for each in self._versions)])
         if (
             self.is_seated
             and self._versions
@@ -401,6 +478,11 @@ class Replica:
                     if is_missed and update.is_from(self.app.lease, self.app.owner):
                         await self.content.fetch(update.root)
                         self._keep(update)
+
+
+@lru_cache(64)
+def _is_service(roots: Roots) -> bool:
+    return bool(roots.update) and Update.decode(roots.update).is_native
 
 
 def _seats(app: App, has_strangers: bool) -> Seats:

@@ -81,6 +81,21 @@ class Member:
         """Whether this member takes no writes, because its change may have to become final."""
         return self._own.latest.is_wary and self._own.is_frozen
 
+    @property
+    def leads_until(self) -> float:
+        """The time before which no other host can lead; 0 unless this one has begun its term as the leader.
+
+        A change needs both other members, so the promise of either is enough.
+        """
+        own = self._own
+        if not (own.record.is_active and own.me == own.leader and own.confirmed_in_term):
+            return 0
+        return max((own.watches[host].promised for host in own.others if host in own.watches), default=0)
+
+    def use_timing(self, timing: Timing) -> None:
+        """Change the timeouts. All members must do so when they sign one head."""
+        self._own.timing = timing
+
     def handle(self, event: e.Event, now: float) -> list[e.Action]:
         """Apply one event."""
         own = self._own

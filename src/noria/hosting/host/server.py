@@ -131,6 +131,8 @@ class HostServer:
             raise Refusal("this host has no version of the application to run")
         if Update.decode(replica.roots.update).is_static:
             raise Refusal("a static site runs no requests")
+        if replica.is_service:
+            raise Refusal("a native service needs a gateway of a later release")
         if not -CLOCK_SECONDS <= time.time() - visit.time <= CLOCK_SECONDS * (3 if visit.at else 1):
             raise Refusal(f"the clocks of the gateway and the host differ by more than {CLOCK_SECONDS} s")
         if replica.app.is_frozen:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -29,7 +29,7 @@ from noria.hosting.messages import MalformedAppMessage, caller_digest
 from noria.hosting.runner import Runner
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time, stop_tasks
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import ZERO_HASH, Hash32
+from noria.primitives.types import ZERO_HASH, Address, Hash32
 
 COLLECT_SECONDS: Final = HOUR
 GAS_MARGIN: Final = 2
@@ -39,9 +39,14 @@ CLOSED_KEPT: Final = 16
 """Nobody pays for a closed application, so only the newest ones stay for `KEEP_SECONDS`."""
 CURRENT_SECONDS: Final = 600
 """A host deletes nothing while its node's head is older."""
+SERVICE_TIMING: Final = Timing()
 DEAR_GAS: Final = "collecting would cost more gas than it pays: wait, or run `noria miner leave-app`"
 
 _log = structlog.get_logger(__name__)
+
+
+async def _consents_to_none(_: Address) -> bool:
+    return False
 
 
 class Host:
@@ -49,7 +54,8 @@ class Host:
 
     `final` reads the last final block. `readers` must be fewer than the runner's workers, so that writes
     never wait for reads. `is_behind` tells whether peers have a much newer head. `has_strangers` tells
-    whether the rules against lying hosts apply at a block's time.
+    whether the rules against lying hosts apply at a block's time. `consents` tells whether this machine runs
+    an owner's native services, which have their own `service_timing`.
     """
 
     def __init__(
@@ -66,6 +72,8 @@ class Host:
         readers: int = 1,
         is_behind: Callable[[], bool] = lambda: False,
         has_strangers: Callable[[int], bool] = lambda _: False,
+        consents: Callable[[Address], Awaitable[bool]] = _consents_to_none,
+        service_timing: Timing = SERVICE_TIMING,
     ) -> None:
         self._folder = folder
         self._me = key.address
@@ -78,7 +86,7 @@ class Host:
         self.problem = ""
         self.replicas: dict[Hash32, Replica] = {}
         caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
-        self._tools = Tools(key, caller, links, runner, timing, self._transact)
+        self._tools = Tools(key, caller, links, runner, timing, self._transact, consents, service_timing)
         self.answer = HostServer(links.access.genesis_root, key, self.replicas, readers).answer
         self._tasks = BackgroundTasks("hosting")
         self._running: dict[Hash32, asyncio.Task[None]] = {}
@@ -252,7 +260,8 @@ class Host:
                 if final.state != views.State.OPEN:
                     newer = (each.app.closing_block > final.closing_block for each in self.replicas.values())
                     is_due |= sum(newer) >= CLOSED_KEPT
-                if (is_due or await self._has_successor(replica, final)) and not replica.is_seated:
+                is_over = is_due or await self._has_successor(replica, final)
+                if is_over and not replica.is_seated and not replica.keeps_folders:
                     await self._delete(final.id, final.name)
         await asyncio.sleep(self._tools.timing.silence)
 

@@ -1,0 +1,1 @@
+"""The owner's and the visitor's side of a service."""

@@ -1,0 +1,205 @@
+"""The protocol ``/noria/<chain>/service/1``: what gateways, owners and hosts ask about a native service.
+
+A request is a `ServiceCall`. The docstring of its body names the answer, and says who may ask. A host that
+does not act raises `noria.network.errors.Refusal`. Versions, chunks and logs travel by hosting's protocol,
+whose `encode` and `decode` also serve here.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from noria.hosting.heads import Number, Word
+from noria.hosting.links import Links
+from noria.hosting.protocol import CALL_SECONDS
+from noria.network.config import MEBIBYTE, ProtocolSpec
+from noria.primitives.types import Hash32
+from noria.services.settings import Command, ServiceSettings
+
+BATCH_BYTES_MAX: Final = 4 * MEBIBYTE
+OUTPUT_BYTES_MAX: Final = MEBIBYTE
+_ENVELOPE_BYTES: Final = 64 << 10
+
+_Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
+_Text: TypeAlias = Annotated[str, Meta(max_length=4096)]
+_Frames: TypeAlias = Annotated[bytes, Meta(max_length=BATCH_BYTES_MAX)]
+Phase: TypeAlias = Literal["standby", "installing", "starting", "running", "paused", "stopped"]
+
+
+class _Message(msgspec.Struct, frozen=True, tag=True, array_like=True):
+    """A later release may add fields at the end."""
+
+
+class AskConsent(_Message, frozen=True):
+    """A would-be owner, as the caller: would this machine run such a service? The answer is `Consent`."""
+
+    settings: ServiceSettings
+    has_command: bool = False
+    """Whether the version or its packages bring the command, so that the machine need not have it."""
+
+
+class Consent(_Message, frozen=True):
+    """`refusal` gives the reason and the remedy, or is empty."""
+
+    refusal: _Text = ""
+
+
+class GetService(_Message, frozen=True):
+    """The owner, a seated host or a member. The answer is `ServiceStatus`."""
+
+
+class ServiceStatus(_Message, frozen=True):
+    """One host's part in a service.
+
+    Attributes
+    ----------
+    phase, reason
+        A host that does not lead is on ``standby`` or ``installing``. The reason explains any other wait.
+    version
+        The number of the update that the host works on.
+    is_ready
+        Whether it has the consent, the memory and the packages to run that version.
+    run
+        The random id of the present jail, or empty.
+    port, restarts, exit_code
+        The server's port, or 0; how often this version's server has ended here, and its last exit code.
+    has_served
+        Whether this version has opened its port on this host.
+    copied_at
+        The Unix time at which the confirmed copy was last known to equal ``/data``.
+    skipped
+        Some paths of ``/data`` that are not copied, such as links.
+    left_at
+        The Unix time at which this host has set newer data aside, or 0.
+    """
+
+    phase: Phase
+    reason: _Text = ""
+    version: Number = 0
+    is_ready: bool = False
+    run: Annotated[bytes, Meta(max_length=16)] = b""
+    port: Number = 0
+    restarts: Number = 0
+    exit_code: Annotated[int, Meta(ge=-255, le=255)] | None = None
+    has_served: bool = False
+    copied_at: Number = 0
+    skipped: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
+    left_at: Number = 0
+
+
+class Opening(_Message, frozen=True):
+    """Begins a channel of a pipe. With `is_probe`, the host only checks the ticket."""
+
+    origin: Annotated[str, Meta(max_length=300)]
+    ticket: Annotated[str, Meta(max_length=200)] = ""
+    is_probe: bool = False
+
+
+class Push(_Message, frozen=True):
+    """Anybody: a gateway's batch of frames with this number."""
+
+    pipe: _Id
+    number: Number
+    frames: _Frames
+
+
+class Pull(_Message, frozen=True):
+    """Anybody: wait for the host's batch with this number. The answer is `Batch`."""
+
+    pipe: _Id
+    number: Number
+
+
+class Batch(_Message, frozen=True):
+    """A host's frames."""
+
+    frames: _Frames
+
+
+class Exec(_Message, frozen=True):
+    """The owner: start a command in the jail `run`, unless `id` has started. The answer is `Progress`.
+
+    The host waits a few seconds for output after the first `offset` pieces.
+    """
+
+    run: _Id
+    id: _Id
+    command: Command
+    offset: Number = 0
+    stops: bool = False
+
+
+class Progress(_Message, frozen=True):
+    """Pieces of a command's output, each with its stream, 1 or 2.
+
+    The `exit_code` comes with the last of them, and only after a copy. If that copy has failed, or the
+    jail has ended first, `problem` says so.
+    """
+
+    output: tuple[tuple[Literal[1, 2], Annotated[bytes, Meta(max_length=OUTPUT_BYTES_MAX)]], ...] = ()
+    exit_code: Annotated[int, Meta(ge=-255, le=255)] | None = None
+    problem: _Text = ""
+
+
+class TakeCopy(_Message, frozen=True):
+    """The owner: confirm a copy that begins after the first call with this `id`. The answer is `Copied`.
+
+    Before a closing or a restore, `stop_seconds` stops the server first, and keeps it stopped that long.
+    """
+
+    id: _Id
+    stop_seconds: Annotated[int, Meta(ge=0, le=600)] = 0
+
+
+class Copied(_Message, frozen=True):
+    """Unless it `is_done` or has a `problem`, ask again."""
+
+    is_done: bool
+    problem: _Text = ""
+
+
+class Prepare(_Message, frozen=True):
+    """The leader: fetch the chunks of a state that it will propose. The answer is `Copied`."""
+
+    state: Word
+
+
+class GetLeft(_Message, frozen=True):
+    """The owner: the data that this host has set aside. The answer is `Left`."""
+
+
+class Left(_Message, frozen=True):
+    """A state, the owner's encoded update on whose version it lies, and the Unix time of its setting aside.
+
+    The host gives their chunks by hosting's protocol.
+    """
+
+    update: Annotated[bytes, Meta(max_length=256)]
+    state: Word
+    time: Number
+
+
+ServiceBody: TypeAlias = AskConsent | GetService | Push | Pull | Exec | TakeCopy | Prepare | GetLeft
+
+
+class ServiceCall(_Message, frozen=True):
+    """A request about a service. All but gateways add their signature of hosting's `caller_digest`."""
+
+    name: Annotated[str, Meta(max_length=40)]
+    body: ServiceBody
+    caller: Annotated[bytes, Meta(max_length=65)] = b""
+
+
+def service_protocol(genesis_root: Hash32) -> ProtocolSpec:
+    """Return the protocol of a chain's services."""
+    name = f"/noria/{genesis_root.hex()[:16]}/service/1"
+    size = BATCH_BYTES_MAX + _ENVELOPE_BYTES
+    return ProtocolSpec(name, size, size, CALL_SECONDS)
+
+
+def service_links(links: Links) -> Links:
+    """Return links for `ServiceCall`. The transport must have been started with `service_protocol`."""
+    return Links(links.access, links.transport, service_protocol(links.access.genesis_root))
