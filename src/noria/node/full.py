@@ -71,6 +71,7 @@ from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, BlsPublicKey
+from noria.services.messages import service_links, service_protocol
 from noria.work.folders import compiled_folder
 from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
@@ -216,6 +217,11 @@ class FullNode:
 
         return Links(self.access, self.transport)
 
+    @cached_property
+    def service_links(self) -> Links:
+        """The same for the calls about native services."""
+        return service_links(self.links)
+
     def announce_rpc(self, port: int) -> None:
         """Put the RPC port on a started miner's card. Call this only if other machines can use the RPC."""
         if not 0 < port <= PORT_MAX:
@@ -306,6 +312,7 @@ class FullNode:
                     steps_protocol(genesis_root),
                     oracle_protocol(genesis_root),
                     app_protocol(genesis_root),
+                    service_protocol(genesis_root),
                 ),
                 listen=config.listen,
                 external=config.external,
