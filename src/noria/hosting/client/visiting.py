@@ -16,6 +16,7 @@ from noria.hosting.hosts import Hosts
 from noria.hosting.hub.views import PAGE, App, read_app, read_name_count, read_named
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
+from noria.network.config import ProtocolSpec
 from noria.primitives.types import Address
 
 
@@ -40,9 +41,9 @@ class AppStatus:
 
 
 @asynccontextmanager
-async def open_links(access: RpcAccess) -> AsyncIterator[Links]:
-    """Start a peer that can call hosts."""
-    async with await requester_transport(access, app_protocol(access.genesis_root)) as transport:
+async def open_links(access: RpcAccess, *protocols: ProtocolSpec) -> AsyncIterator[Links]:
+    """Start a peer that can call hosts, also by further `protocols`."""
+    async with await requester_transport(access, app_protocol(access.genesis_root), *protocols) as transport:
         yield Links(access, transport)
 
 
