@@ -8,8 +8,9 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -78,6 +79,12 @@ def remove_folder(folder: Path) -> None:
         folder.rmdir()
 
 
+def hand_over(file: Path | int) -> None:
+    """Give a file of the node's to the user of the jails, who differs only if the node is root."""
+    if os.geteuid() == 0:
+        os.chown(file, launcher.NOBODY, launcher.NOBODY)
+
+
 def is_batch_job() -> bool:
     """Return whether a batch system has started this process."""
     return any(name in os.environ for name in BATCH_VARIABLES)
@@ -123,6 +130,20 @@ def enforced_limits() -> list[str]:
     return [name for name, start in TRIAL_LIMITS.items() if any(line.startswith(start) for line in lines)]
 
 
+@dataclass(frozen=True, slots=True)
+class Resident:
+    """Makes a jail that of a service, with the working folder `data` and another worker.
+
+    `files` and `links` appear in the jail's own folder. The node's interpreter runs `code`, with a socket of
+    packets and the limit of tasks as its arguments. That code must call `worker.greet`.
+    """
+
+    data: Path
+    code: str
+    files: Mapping[str, bytes]
+    links: Mapping[str, str]
+
+
 class Jail:
     """A started jail for calls like `call`. It dies with the thread that has created it.
 
@@ -140,8 +161,11 @@ class Jail:
         *,
         gpus: Sequence[Gpu] = (),
         niceness: int = 0,
+        resident: Resident | None = None,
     ) -> None:
         self.folder = folder
+        self.writable = [folder / name for name in SCRATCH] + ([resident.data] if resident else [])
+        self._resident = resident
         self.files = folder / "own" / "files"
         self.tick: Callable[[], None] = lambda: None
         self.on_stuck: Callable[[], None] = lambda: None
@@ -161,6 +185,20 @@ class Jail:
         """Measures this jail."""
         assert self._meter is not None
         return self._meter
+
+    @property
+    def channel(self) -> socket.socket:
+        """The socket to the worker, for a resident's own protocol."""
+        return self._socket
+
+    def lower_priority(self) -> None:
+        """Give the jail's session its niceness, unless an earlier attempt has succeeded."""
+        if self._autogroup is not None and lower_session(self._autogroup, self._niceness):
+            self._autogroup = None
+
+    def ended(self) -> JailBroken:
+        """Return the error for a jail that has closed its socket."""
+        return JailBroken(f"the jail has ended unexpectedly: {self._last_words()}")
 
     def send(self, data: bytes | memoryview) -> None:
         """Send all of `data`."""
@@ -211,8 +249,7 @@ class Jail:
         return bytes(data)
 
     def _transfer(self, move: Callable[[memoryview], int], data: memoryview) -> int:
-        if self._autogroup is not None and lower_session(self._autogroup, self._niceness):
-            self._autogroup = None
+        self.lower_priority()
         self.tick()
         try:
             if count := move(data):
@@ -221,7 +258,7 @@ class Jail:
             return 0
         except ConnectionError:
             pass
-        raise JailBroken(f"the jail has ended unexpectedly: {self._last_words()}")
+        raise self.ended()
 
     def _last_words(self) -> str:
         lines = (self.folder / "errors").read_text(errors="replace").strip().splitlines()
@@ -231,16 +268,24 @@ class Jail:
         self.files.mkdir(parents=True)
         own = self.files.parent
         texts = {name: text.encode() for name, text in ETC.items()}
-        for name, data in (
-            texts | {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": bootstrap}
-        ).items():
+        if self._resident:
+            texts |= self._resident.files
+        else:
+            texts |= {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": bootstrap}
+        for name, data in texts.items():
+            (own / name).parent.mkdir(parents=True, exist_ok=True)
             (own / name).write_bytes(data)
-        for path in (own, *own.iterdir()):
+        links = self._resident.links if self._resident else {}
+        for name in links:
+            (own / name).parent.mkdir(parents=True, exist_ok=True)
+        for path in (own, *own.rglob("*")):
             path.chmod(0o755)
+        for name, target in links.items():
+            (own / name).symlink_to(target)
         for name in SCRATCH:
             (self.folder / name).mkdir(0o700)
-            if os.geteuid() == 0:
-                os.chown(self.folder / name, launcher.NOBODY, launcher.NOBODY)
+        for path in self.writable:
+            hand_over(path)
 
     def _start(self, view: View, call: Call, packages: Sequence[Path], gpus: Sequence[Gpu]) -> None:
         if not is_linux() or platform.machine() not in ARCHITECTURES:
@@ -249,7 +294,14 @@ class Jail:
             raise JailUnavailable("the jail's program is missing", INSTALL)
         python = view.pythons.get(call.python)
         (self.folder / "filter").write_bytes(build_filter(platform.machine()))
-        self._socket, inner = socket.socketpair()
+        resident = self._resident
+        kind = socket.SOCK_SEQPACKET if resident else socket.SOCK_STREAM
+        self._socket, inner = socket.socketpair(type=kind)
+        if resident:
+            program = [str(view.own.program), "-I", "-S", "-c", resident.code]
+        else:
+            program = [str((python or view.own).program), "-P", "-S", f"{worker.OWN}/worker.py"]
+        data = resident.data if resident else None
         self._stack.enter_context(self._socket)
         # The kernel's limits lie above the call's, so that the watch usually comes first and names the cause.
         tasks = THREADS_MAX + 32
@@ -264,8 +316,8 @@ class Jail:
                 *(_scope(*limits) if has_scopes() else ()),
                 *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),
                 *(bubblewrap, "--seccomp", str(rules.fileno())),
-                *view.options(self.folder, python, packages, call.cores, memory, gpus),
-                *(str((python or view.own).program), "-P", "-S", f"{worker.OWN}/worker.py"),
+                *view.options(self.folder, python, packages, call.cores, memory, gpus, data),
+                *program,
                 *(str(inner.fileno()), str(tasks), *(f"/packages/{n}" for n in range(len(packages)))),
             ]
             self._process = subprocess.Popen(

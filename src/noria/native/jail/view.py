@@ -54,10 +54,19 @@ ETC: Final = {
 }
 SCRATCH: Final = {"work": WORK, "tmp": "/tmp", "home": HOME}
 """The writable folders: their names in a jail's folder, and their paths in the jail."""
+DATA: Final = "/data"
+"""A service's working folder."""
+VENV: Final = f"{OWN}/venv"
+"""A service's virtual environment."""
 _DESCRIBE: Final = (
     "import json, sys; v = sys.version_info; "
     "print(json.dumps([v[0], v[1], sys.abiflags, sys._base_executable, sys.base_prefix]))"
 )
+
+
+def site_folder(index: int) -> str:
+    """Return where a service sees a folder of packages. By this name, Streamlit knows it is installed."""
+    return f"/packages/{index}/site-packages"
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +141,10 @@ class View:
         forms = Path(os.path.normpath(found)), Path(found).resolve()
         return all(any(map(form.is_relative_to, folders)) for form in forms)
 
+    def folders_below(self, place: str) -> list[Path]:
+        """Return the added folders and interpreters that a mount at `place` would hide."""
+        return [folder for folder in self._added if folder.is_relative_to(place)]
+
     def commands(self) -> set[str]:
         """Return the names of the programs on a jail's ``PATH``."""
         names = {path.name for folder in self._search for path in Path(folder).glob("*")}
@@ -145,8 +158,12 @@ class View:
         cores: int,
         memory_bytes: int,
         gpus: Sequence[Gpu] = (),
+        data: Path | None = None,
     ) -> list[str]:
-        """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on."""
+        """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on.
+
+        A service has `data` as its working folder, and each folder of packages at its `site_folder`.
+        """
         words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]
         words += "--uid", 1000, "--gid", 1000, "--hostname", "noria", "--as-pid-1"
         words += "--new-session", "--die-with-parent", "--clearenv", "--proc", "/proc", "--dev", "/dev"
@@ -165,17 +182,21 @@ class View:
                 words += (
                     ("--symlink", source.readlink(), source) if is_link else ("--ro-bind", source, source)
                 )
-        for index, source in enumerate(packages):
-            words += "--ro-bind", source, f"/packages/{index}"
+        places = [site_folder(n) if data else f"/packages/{n}" for n in range(len(packages))]
+        for source, place in zip(packages, places, strict=True):
+            words += "--ro-bind", source, place
+        if data:
+            words += "--bind", data, DATA
         words += jail_options(gpus)
         for name in ETC:
             words += "--symlink", f"{OWN}/{name}", f"/etc/{name}"
         # Blender prints an error in each call without it.
         words += "--symlink", "/proc/self/mounts", "/etc/mtab"
-        words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", WORK
+        words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", DATA if data else WORK
         for fixed in (*covers, "/dev", "/"):
             words += "--remount-ro", fixed
-        search = [f"/packages/{index}/bin" for index, one in enumerate(packages) if (one / "bin").is_dir()]
+        search = [f"{VENV}/bin"] if data else []
+        search += [f"{at}/bin" for at, one in zip(places, packages, strict=True) if (one / "bin").is_dir()]
         search += self._search if python is None else [str(python.program.parent), *self._search]
         variables = self._conda_variables(python, packages)
         variables |= {"PATH": ":".join(search), "HOME": HOME, "USER": "noria", "LANG": "C.UTF-8"}

@@ -13,7 +13,6 @@ from noria.native.jail.exchange import LimitReached
 from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import THREADS_MAX, TICK_SECONDS, Jail
 from noria.native.jail.usage import TOO_MUCH, disk_bytes
-from noria.native.jail.view import SCRATCH
 from noria.work.units.receipts import Status
 
 FREE_BYTES_MIN: Final = 2 << 30
@@ -102,7 +101,7 @@ class Watch:
         free = self._storage.free_bytes()
         if is_counting := now >= self._disk_due or free < self._safe_free_bytes:
             began = time.thread_time()
-            self._scratch_bytes = disk_bytes([self._jail.folder / name for name in (*SCRATCH, COPIES)])
+            self._scratch_bytes = disk_bytes([*self._jail.writable, self._jail.folder / COPIES])
             self._disk_due = now + PAUSE_FACTOR * (time.thread_time() - began)
             if self._scratch_bytes >= TOO_MUCH:
                 raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)

@@ -313,7 +313,6 @@ class Worker:
         self.packages = packages
         self.mounts = os.listdir("/tmp")
         self.prctl = ctypes.CDLL(None).prctl
-        self.prctl(_SET_DUMPABLE, 0, 0, 0, 0)
         self.child = 0
         self.pipes = ExitStack()
         self.cores: list[int] = []
@@ -524,22 +523,28 @@ class Worker:
                     send(self.node, CHUNK, file.read(min(FRAME_BYTES_MAX, size - at)))
 
 
-def main(descriptor: str, tasks: str, *packages: str) -> None:
-    """Give the node the folders in which it measures the jail, and serve it."""
-    node = socket.socket(fileno=int(descriptor))
+def greet(node: socket.socket, tasks: int) -> None:
+    """Set the jail's limits, hide this process, and give the node the folders in which it measures."""
     os.umask(0o022)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError):  # The limit is lower already.
-        resource.setrlimit(resource.RLIMIT_NPROC, (int(tasks), int(tasks)))
+        resource.setrlimit(resource.RLIMIT_NPROC, (tasks, tasks))
     # The node sets the session's priority, which may take several attempts.
     session = []
     with suppress(OSError):
         session.append(os.open("/proc/self/autogroup", os.O_WRONLY))
-    worker = Worker(node, list(packages))
+    ctypes.CDLL(None).prctl(_SET_DUMPABLE, 0, 0, 0, 0)
     folders = [os.open(folder, os.O_RDONLY) for folder in ("/proc", "/dev/shm")]
     socket.send_fds(node, [b"\0"], folders + session)
     for each in session:
         os.close(each)
+
+
+def main(descriptor: str, tasks: str, *packages: str) -> None:
+    """Serve the node."""
+    node = socket.socket(fileno=int(descriptor))
+    worker = Worker(node, list(packages))
+    greet(node, int(tasks))
     with suppress(EOFError):
         worker.serve()
 

@@ -1,0 +1,1 @@
+"""The jail in which a service runs, and the copies of its working folder."""
