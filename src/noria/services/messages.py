@@ -24,6 +24,7 @@ OUTPUT_BYTES_MAX: Final = MEBIBYTE
 _ENVELOPE_BYTES: Final = 64 << 10
 
 _Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
+_Session: TypeAlias = Annotated[bytes, Meta(max_length=16)]
 _Text: TypeAlias = Annotated[str, Meta(max_length=4096)]
 _Frames: TypeAlias = Annotated[bytes, Meta(max_length=BATCH_BYTES_MAX)]
 Phase: TypeAlias = Literal["standby", "installing", "starting", "running", "paused", "stopped"]
@@ -99,24 +100,33 @@ class Opening(_Message, frozen=True):
 
 
 class Push(_Message, frozen=True):
-    """Anybody: a gateway's batch of frames with this number."""
+    """Anybody: a gateway's batch of frames with this number, from 1. The answer is an empty `Batch`.
+
+    Number 0, without frames or `session`, is the greeting, whose answer names the session. A farewell makes
+    the host forget the pipe.
+    """
 
     pipe: _Id
     number: Number
     frames: _Frames
+    session: _Session = b""
+    is_farewell: bool = False
 
 
 class Pull(_Message, frozen=True):
-    """Anybody: wait for the host's batch with this number. The answer is `Batch`."""
+    """Anybody: wait for the host's batch with this number, from 1. The answer is `Batch`."""
 
     pipe: _Id
     number: Number
+    session: _Session = b""
+    hold_milliseconds: Annotated[int, Meta(ge=0, le=20_000)] = 0
 
 
 class Batch(_Message, frozen=True):
-    """A host's frames."""
+    """A host's frames. Without any, the batch is not there yet, and the gateway asks for it again."""
 
     frames: _Frames
+    session: _Session = b""
 
 
 class Exec(_Message, frozen=True):
