@@ -17,8 +17,12 @@ from tests.portability.cross import (
 )
 
 STORED = "tests/compatibility/test_stored.py"
-RACE = "tests/client/test_executor.py::test_as_completed"
-"""It needs two workers that start equally fast."""
+LEFT_OUT = (
+    # It needs two workers that start equally fast.
+    "tests/client/test_executor.py::test_as_completed",
+    # It needs Zig.
+    "tests/inference/engine/test_guest.py::test_the_committed_module_is_built_from_its_source",
+)
 CLIENT_TESTS = (
     "tests/client/test_executor.py",
     "tests/client/test_executor_results.py",
@@ -58,7 +62,7 @@ def test_calls_and_models_have_the_bits_and_the_fuel_of_this_machine(python, tmp
 
 def test_the_clients_tests_pass(python, tmp_path):
     options = ["-q", "-m", "not long", f"--basetemp={tmp_path}/tests", "-p", "no:cacheprovider"]
-    options.append(f"--deselect={RACE}")
+    options += [f"--deselect={test}" for test in LEFT_OUT]
     done = subprocess.run(
         [python, "-m", "pytest", *options, *CLIENT_TESTS],
         cwd=REPOSITORY,
