@@ -46,7 +46,7 @@ PACKET = struct.Struct("<BQq")
 SPAWN, STOP, PORTS, CONNECT, PAUSE, RESUME = range(6)
 PORTS_MAX = 64
 CONNECT_SECONDS = 20
-PAUSE_SECONDS = 10
+PAUSE_SECONDS = 5
 LEFTOVER_SECONDS = 1
 """How long processes may outlive their command. Helpers of libraries end with their pipes."""
 STEP_SECONDS = 0.001
@@ -331,8 +331,11 @@ class Worker:
         command.kill_at = min(command.kill_at, time.monotonic() + grace_seconds)
         if not command.is_stopping:
             command.is_stopping = True
-            for one in self.family(command):
+            family = self.family(command)
+            for one in family:
                 send_signal(one.pid, signal.SIGTERM)
+            if not family:  # A command that has yet to start would miss the signal.
+                command.kill_at = 0
 
     def kill(self, number: int, command: Command) -> None:
         """Kill a command's processes, and answer once none is left."""
