@@ -156,22 +156,23 @@ class _Session:
                 self.channels.receive(batch.frames)
                 number += 1
 
-    async def _push(self, number: int, frames: bytes) -> bytes:
+    async def _push(self, number: int, frames: bytes, _: bool) -> bytes:
         async with self._pacer.push():
             return await self._call(Push(self._id, number, frames, self._name))
 
-    async def _pull(self, number: int) -> bytes:
+    async def _pull(self, number: int, is_repeat: bool) -> bytes:
         async with self._pacer.pull() as hold_milliseconds:
-            return await self._call(Pull(self._id, number, self._name, hold_milliseconds))
+            # A held repeat would use up the time for repeats.
+            return await self._call(Pull(self._id, number, self._name, 0 if is_repeat else hold_milliseconds))
 
-    async def _repeat(self, attempt: Callable[[], Awaitable[bytes]]) -> Batch:
+    async def _repeat(self, attempt: Callable[[bool], Awaitable[bytes]]) -> Batch:
         """Repeat a call until it has an answer. An idle pipe gives up at once, as it has nothing to lose."""
         backoff = Backoff(0.02, 1.0)
         deadline = None
         while True:
             try:
                 async with asyncio.timeout_at(deadline or loop_time() + ANSWER_SECONDS):
-                    return decode(await attempt(), Batch)
+                    return decode(await attempt(deadline is not None), Batch)
             except (TransportError, TimeoutError) as error:
                 deadline = deadline or loop_time() + RETRY_SECONDS
                 pause = backoff.next_pause()
