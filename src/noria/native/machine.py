@@ -178,8 +178,8 @@ class Machine:
         self.settings = settings
         self._packages = packages
         self._folder = settings.folder.absolute() / "jails"
-        self._view = View(settings.paths, settings.pythons, (*settings.hidden, self._folder))
-        self.pythons = list(self._view.pythons)
+        self.view = View(settings.paths, settings.pythons, (*settings.hidden, self._folder))
+        self.pythons = list(self.view.pythons)
         self._storage = Storage(self._folder, settings.storage_bytes)
         self._numbers = itertools.count()
         self._lock = threading.Lock()
@@ -197,18 +197,18 @@ class Machine:
                 stack.callback(remove_folder, self._folder)
                 (self._folder / "files").mkdir()
                 trial = Call(cores=1, memory_bytes=MEMORY_BYTES_MIN, seconds=1, nonce=b"")
-                Jail(self._folder / "trial", self._view, trial, (), b"").close()
+                Jail(self._folder / "trial", self.view, trial, (), b"").close()
             except OSError as error:
                 raise JailUnavailable(f"the jail cannot use its folder ({error})", "choose another") from None
             self._owned = stack.pop_all()
 
     def has_command(self, name: str) -> bool:
         """Return whether calls can run this program."""
-        return self._view.has_command(name)
+        return self.view.has_command(name)
 
     def commands(self) -> set[str]:
         """Return the names of the programs that calls find."""
-        return self._view.commands()
+        return self.view.commands()
 
     def start(
         self,
@@ -324,7 +324,7 @@ class Machine:
         order.run.note = ""
         folder = self._folder / str(next(self._numbers))
         jail = Jail(
-            folder, self._view, order.call, packages, bootstrap, gpus=order.gpus, niceness=self._niceness
+            folder, self.view, order.call, packages, bootstrap, gpus=order.gpus, niceness=self._niceness
         )
         jail.on_stuck = keep_gpus
         stack.callback(self._storage.forget, jail)
@@ -348,7 +348,7 @@ class Machine:
         run = order.run
         if call.command:
             return []
-        if (python := self._view.pythons.get(call.python)) is None:
+        if (python := self.view.pythons.get(call.python)) is None:
             raise MachineFailure(f"this machine has no Python {call.python}: add one with --native-python")
         if self._packages is None:
             return self._own_packages(python.program)

@@ -82,6 +82,7 @@ if TYPE_CHECKING:
     from noria.node.services.enclave import NodeEnclave
     from noria.node.services.fleet import FleetService
     from noria.oracle.panel.reporter import Reporter
+    from noria.services.host.consent import OwnMachine
 
 FOREVER_SECONDS: Final = 10 * 365 * 86_400.0
 """Ban duration for a peer that the operator has blocked."""
@@ -117,6 +118,8 @@ class FullNode:
         it is a reporter.
     host
         Hosts web applications, if the miner does or did.
+    own_machine
+        What native services share with the miner's native calls, if it has a jail.
     fleet
         The miner's agents, if it takes any.
     native_problem
@@ -151,6 +154,7 @@ class FullNode:
     enclave: NodeEnclave | None
     oracle: Reporter | None
     host: Host | None = None
+    own_machine: OwnMachine | None = None
     gateway_url: str | None = None
 
     def __init__(

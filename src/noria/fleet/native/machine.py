@@ -58,7 +58,7 @@ class FleetMachine(Cluster):
     ) -> None:
         self._fleet = fleet
         self._origins = origins
-        self._local = local
+        self.local = local
         self._roster = roster
         self._put_bytes_max = min(storage_bytes, FOLDER_BYTES_MAX) + OUTPUT_BYTES_MAX
         self._threads = ThreadPoolExecutor(DOWNLOAD_THREADS, "noria-wheels")
@@ -94,7 +94,7 @@ class FleetMachine(Cluster):
             on_log=on_log,
             need=need_of(call, offers),
             put_bytes_max=self._put_bytes_max,
-            local=self._local,
+            local=self.local,
             new_downloads=self._new_downloads,
         )
         work.run.withdraw = self._fleet.submit(work, work.finish)
@@ -110,8 +110,8 @@ class FleetMachine(Cluster):
 
     def release(self, owner: int) -> None:
         """End an owner's idle jails on this machine, from any thread. Agents end theirs after a minute."""
-        if self._local is not None:
-            self._local.release(owner)
+        if self.local is not None:
+            self.local.release(owner)
 
     def close(self) -> None:
         """Stop all calls and downloads."""

@@ -140,6 +140,10 @@ class Content:
         self._pins.pop(root, None)
         self._pins = dict([*self._pins.items(), (root, loop_time() + PIN_SECONDS)][-PINS_MAX:])
 
+    def unpin(self, root: BlobId) -> None:
+        """Take back a pin, so that a service's frequent copies do not displace its owner's upload."""
+        self._pins.pop(root, None)
+
     async def _copy(self, sizes_max: Mapping[BlobId, int]) -> bool:
         """Ask the other hosts at once, so that a slow one delays nothing. Return whether any was missing."""
         wanted = dict.fromkeys(await asyncio.to_thread(self._store.missing, sizes_max))

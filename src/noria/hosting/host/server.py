@@ -43,6 +43,25 @@ EXHAUSTED: Final = Response(b"This application has used its allowance for now. T
 WAITING: Final = "a host has failed, and writes wait until it returns or the chain has finally dropped it"
 
 
+class Places:
+    """Bounds the open requests of each peer and each application."""
+
+    def __init__(self) -> None:
+        self._open: Counter[object] = Counter()
+
+    @contextmanager
+    def take(self, peer: str, app: object) -> Iterator[None]:
+        """Hold a place during the block, or raise `Refusal`."""
+        limits = {peer: OPEN_PER_PEER, app: OPEN_PER_APP, (peer, app): OPEN_PER_PEER_AND_APP}
+        if any(self._open[key] >= limit for key, limit in limits.items()):
+            raise Refusal("too many open requests: try again later")
+        self._open.update(limits.keys())
+        try:
+            yield
+        finally:
+            self._open -= Counter(limits.keys())
+
+
 class HostServer:
     """Serves `replicas`, by their ids. At most `readers` reads run at once, and applications take turns."""
 
@@ -52,7 +71,7 @@ class HostServer:
         self._genesis_root = genesis_root
         self._key = key
         self._replicas = replicas
-        self._open: Counter[object] = Counter()
+        self._places = Places()
         self._readers = asyncio.Semaphore(readers)
         self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(readers))
 
@@ -69,7 +88,7 @@ class HostServer:
                 replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
                 return b""
             # Strangers cannot take the places of the owner and the hosts.
-            with self._place(request.peer, (call.name, is_owner or is_host)):
+            with self._places.take(request.peer, (call.name, is_owner or is_host)):
                 found = await self._answer(replica, call.body, request.peer, is_owner, is_owner or is_host)
             return b"" if found is None else wire.encode(found)
         except wire.MalformedAppMessage as error:
@@ -81,17 +100,6 @@ class HostServer:
                 else "this host is too busy, or cannot read its files"
             )
             raise Refusal(reason) from None
-
-    @contextmanager
-    def _place(self, peer: str, app: object) -> Iterator[None]:
-        limits = {peer: OPEN_PER_PEER, app: OPEN_PER_APP, (peer, app): OPEN_PER_PEER_AND_APP}
-        if any(self._open[key] >= limit for key, limit in limits.items()):
-            raise Refusal("too many open requests: try again later")
-        self._open.update(limits.keys())
-        try:
-            yield
-        finally:
-            self._open -= Counter(limits.keys())
 
     async def _answer(
         self, replica: Replica, body: wire.Body, peer: str, is_owner: bool, is_trusted: bool

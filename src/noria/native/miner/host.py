@@ -80,8 +80,14 @@ class Host:
 
     @property
     def reserved_bytes(self) -> int:
-        """The memory that the running calls reserve."""
-        return sum(running.call.memory_bytes for running in self._runs.running.values())
+        """The memory that the running calls and services reserve."""
+        calls = sum(running.call.memory_bytes for running in self._runs.running.values())
+        return calls + self._settings.memory_bytes - self._runs.memory_bytes
+
+    def reserve(self, memory_bytes: int) -> None:
+        """Leave this much of the own machine's memory to services. Running calls go on."""
+        self._runs.memory_bytes = max(self._settings.memory_bytes - memory_bytes, 0)
+        self.on_change()
 
     def has_storage(self, account: Address) -> bool:
         """Return whether the kept results leave room for another call of an account."""
@@ -110,13 +116,14 @@ class Host:
 
     # ------------------------------------------------------------ members
 
-    async def _is_member(self, account: Address) -> bool:
+    async def serves(self, account: Address) -> bool:
+        """Return whether an account may run native code here, or raise `ChainAccessError`."""
         members = self._members
         return account in members if isinstance(members, frozenset) else await members(account)
 
     async def check_member(self, account: Address) -> None:
         """Raise `Declined` with the remedy unless the miner serves an account."""
-        if await self._is_member(account):
+        if await self.serves(account):
             return
         name = checksum_address(account)
         if isinstance(self._members, frozenset):
@@ -132,7 +139,7 @@ class Host:
         expelled = set()
         for account in {*accounts, *(Address(requester) for requester, _ in self._runs.running)}:
             with suppress(ChainAccessError):
-                if not await self._is_member(account):
+                if not await self.serves(account):
                     expelled.add(account)
         for key in [key for key in self._runs.running if key[0] in expelled]:
             self._runs.kill(key, "its requester is no member")
@@ -174,7 +181,8 @@ class Host:
         if isinstance(machine, Cluster):
             return machine.places()
         own = self._settings
-        return [Place(own.cores, own.memory_bytes, machine.pythons, machine.has_command, sizes_of(own.gpus))]
+        memory_bytes = self._runs.memory_bytes
+        return [Place(own.cores, memory_bytes, machine.pythons, machine.has_command, sizes_of(own.gpus))]
 
     # ------------------------------------------------------------ orders
 

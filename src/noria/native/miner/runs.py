@@ -187,6 +187,8 @@ class Runs:
     ----------
     running
         The calls to which an order can attach.
+    memory_bytes
+        What services leave of the own machine's memory.
     """
 
     def __init__(
@@ -200,6 +202,7 @@ class Runs:
         self._machine = machine
         self._settings = settings
         self._uploads = uploads
+        self.memory_bytes = settings.memory_bytes
         self.kept = kept
         self._on_change = on_change
         self.running: dict[Key, Running] = {}
@@ -225,11 +228,10 @@ class Runs:
         calls = [*self.placed, *more]
         if isinstance(self._machine, Cluster):
             return sum(call.cores for call in calls)
-        settings = self._settings
-        memory_bytes = sum(call.memory_bytes for call in calls)
-        return max(
-            sum(call.cores for call in calls), -(-memory_bytes * settings.cores // settings.memory_bytes)
-        )
+        cores = self._settings.cores
+        share = -(-sum(call.memory_bytes for call in calls) * cores // max(self.memory_bytes, 1))
+        # A call that was accepted before a service began would otherwise block all others for ever.
+        return max(sum(call.cores for call in calls), min(share, cores) if len(calls) == 1 else share)
 
     @property
     def reserved_gpus(self) -> set[int]:

@@ -1,4 +1,4 @@
-"""Connects a host of web applications to its node."""
+"""Connects a host of web applications and native services to its node."""
 
 from __future__ import annotations
 
@@ -15,6 +15,10 @@ from noria.hosting.runner import Runner
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.limits import total_cores
+from noria.services.host.consent import NO_HOSTING, NO_NATIVE, Consents
+from noria.services.host.intervals import Intervals
+from noria.services.host.server import Services
+from noria.services.messages import service_protocol
 from noria.work.runtimes import RuntimeProblem, ensure_installed
 
 if TYPE_CHECKING:
@@ -31,6 +35,9 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
     readers = min(config.job_workers or total_cores(), READERS_MAX)
     runner = Runner(readers + 1, cache=node.cache)
     node.signers.push_async_callback(runner.close)
+    intervals = Intervals()
+    machine = node.own_machine if config.hosting else None
+    consents = Consents(account.address, node.access, machine, intervals.membership, _no_services(node))
     host = Host(
         node.folder.apps,
         account,
@@ -43,7 +50,9 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
         readers=readers,
         is_behind=lambda: node.sync.is_far_behind,
         has_strangers=lambda timestamp: has_strangers(node.spec, timestamp),
+        consents=consents.accepts,
     )
+    services = Services(node.folder.apps, account, host, node.service_links, consents, intervals)
 
     async def run() -> None:
         # The folder tells a later start without hosting to withdraw the offer.
@@ -62,4 +71,19 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
     node.links.local = lambda request: asyncio.shield(host.answer(request))
     node.transport.serve(app_protocol(node.access.genesis_root).name, host.answer)
     node.spawn_signer("hosting", run())
+    node.service_links.local = services.answer
+    node.transport.serve(service_protocol(node.access.genesis_root).name, services.answer)
+    # They stop first, because their last copies need the host.
+    node.spawn_signer("services", services.run())
     return host
+
+
+def _no_services(node: FullNode) -> str:
+    """Return why a node without a machine for services has none."""
+    if not node.config.hosting:
+        return NO_HOSTING
+    if not node.config.native:
+        return NO_NATIVE
+    return (
+        node.native_problem or "this miner lends only its agents, and a service needs the miner's own machine"
+    )

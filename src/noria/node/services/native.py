@@ -6,6 +6,7 @@ import asyncio
 import shutil
 import time
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -25,6 +26,7 @@ from noria.native.miner.places import Cluster
 from noria.native.packages import Packages
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
+from noria.services.host.consent import OwnMachine
 from noria.work.blobs.errors import BlobStoreError
 
 if TYPE_CHECKING:
@@ -36,7 +38,8 @@ _log = structlog.get_logger(__name__)
 async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Host | None:
     """Return the host for native calls, or None without a working jail or a port for agents.
 
-    Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``.
+    Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``. If the miner has a jail
+    of its own, services get it as ``node.own_machine``.
     """
     try:
         async with AsyncExitStack() as stack:
@@ -75,13 +78,15 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
     )
     packages = await asyncio.to_thread(Packages, folder / "packages", package_bytes)
     machine: Machine | Cluster
+    local: Machine | None
     if node.fleet is None:
-        machine = await asyncio.to_thread(Machine, settings, packages)
+        machine = local = await asyncio.to_thread(Machine, settings, packages)
         stack.push_async_callback(asyncio.to_thread, machine.close)
     else:
         from noria.node.services.native_agents import start_cluster
 
         machine = await start_cluster(node, settings, packages, stack)
+        local = machine.local
     uploads = await asyncio.to_thread(
         UploadStore,
         folder,
@@ -97,4 +102,14 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
     members = frozenset(map(parse_address, config.native_for)) or partial(is_member, node.access)
     host = Host(machine, settings, uploads, kept, members)
     stack.push_async_callback(host.close)
+    if local is not None:
+        reserve = partial(_reserve, node, host, settings)
+        node.own_machine = OwnMachine(settings, local.view, packages, host.serves, reserve)
     return host
+
+
+def _reserve(node: FullNode, host: Host, settings: MachineSettings, memory_bytes: int) -> None:
+    host.reserve(memory_bytes)
+    if node.fleet is not None and (own := node.fleet.fleet.snapshot().own) is not None:
+        left = max(settings.memory_bytes - memory_bytes, 1)
+        node.fleet.fleet.set_own(replace(own.offer, memory_bytes=left))

@@ -1,0 +1,62 @@
+"""The daily use that all hosts of a service share. It uses no clock: `now` is the Unix time."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from noria.hosting.hub.money import DAY
+
+STEP_SECONDS: Final = DAY / 100
+_TIME_MAX: Final = 2**53
+
+
+class Allowance:
+    """A bucket that refills in a day. Each seat has its own on the chain, so takeovers could triple the pay.
+
+    Attributes
+    ----------
+    full_at
+        When the bucket is whole again, by all that this host knows. It never falls.
+    is_spent
+        Whether the bucket has run empty, and less than 1 % has returned since.
+    """
+
+    def __init__(self) -> None:
+        self.full_at = 0.0
+        self.is_spent = False
+        self._confirmed = 0
+        self._size = 0
+
+    def follow(self, size: int, confirmed: int, now: float) -> None:
+        """Take a day's fuel from the chain, and `full_at` from the confirmed head."""
+        self._size = size
+        self._confirmed = confirmed
+        self.full_at = max(self.full_at, confirmed)
+        self._judge(now)
+
+    def charge(self, fuel: int, now: float) -> None:
+        """Count use. What exceeds the bucket delays its refill."""
+        if fuel and self._size:
+            self.full_at = min(max(self.full_at, now) + fuel * DAY / self._size, _TIME_MAX)
+        self._judge(now)
+
+    @property
+    def proposal(self) -> int:
+        """The `full_at` of the next snapshot."""
+        return max(math.ceil(self.full_at), self._confirmed)
+
+    def is_due(self, now: float) -> bool:
+        """Return whether a takeover would forget 1 % of a day, so that the leader must propose a snapshot."""
+        return self._unconfirmed(now) >= STEP_SECONDS
+
+    def is_overdue(self, now: float) -> bool:
+        """Return whether it would forget more than 2 %, so that the service must pause."""
+        return self._unconfirmed(now) > 2 * STEP_SECONDS
+
+    def _unconfirmed(self, now: float) -> float:
+        return self.full_at - max(self._confirmed, now)
+
+    def _judge(self, now: float) -> None:
+        limit = DAY - STEP_SECONDS if self.is_spent else DAY
+        self.is_spent = not self._size or self.full_at - now >= limit

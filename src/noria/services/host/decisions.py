@@ -1,0 +1,136 @@
+"""What a host does about a service, as functions of what it knows. They use no clock and no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from noria.hosting.heads import Roots, Word
+from noria.hosting.version import Update
+from noria.services.settings import Visitors
+
+PORTS_NAMED_MAX: Final = 8
+
+
+class Action(Enum):
+    """The jail ends, all its processes pause, or only the server and the schedules stop."""
+
+    CLOSE = auto()
+    PAUSE = auto()
+    STOP = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """Why a service does not serve, with the HTTP status. Visitors wait if it `is_brief`."""
+
+    action: Action
+    status: int
+    reason: str
+    is_brief: bool = False
+
+
+FROZEN: Final = Hold(Action.CLOSE, 402, "the service's budget is used up: its owner can top it up")
+HALTED: Final = Hold(Action.CLOSE, 503, "the owner is closing or restoring the service")
+SPENT: Final = Hold(Action.PAUSE, 429, "the service has used its allowance for now: try later")
+FENCED: Final = Hold(Action.PAUSE, 503, "the running host has no word from the other hosts", is_brief=True)
+UNCONFIRMED: Final = Hold(Action.PAUSE, 503, "the other hosts have not confirmed the use", is_brief=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What a leader knows. `refusal` is its machine's, and `copy_problem` one that has lasted too long."""
+
+    may_serve: bool = True
+    is_frozen: bool = False
+    is_halted: bool = False
+    is_spent: bool = False
+    is_unconfirmed: bool = False
+    refusal: str = ""
+    copy_problem: str = ""
+
+
+def holds_of(facts: Facts) -> list[Hold]:
+    """Return all that holds a service back. The first is the one to tell."""
+    uncopied = f"the server is stopped until its data can be copied: {facts.copy_problem}"
+    candidates = (
+        (facts.is_frozen, FROZEN),
+        (facts.refusal, Hold(Action.CLOSE, 503, facts.refusal)),
+        (facts.is_halted, HALTED),
+        (facts.is_spent, SPENT),
+        (facts.copy_problem, Hold(Action.STOP, 503, uncopied)),
+        (not facts.may_serve, FENCED),
+        (facts.is_unconfirmed, UNCONFIRMED),
+    )
+    return [hold for applies, hold in candidates if applies]
+
+
+class Origin(Struct, frozen=True):
+    """Where a host's ``/data`` comes from.
+
+    Attributes
+    ----------
+    update
+        The encoded update from whose version it was laid out.
+    states
+        The last confirmed state that it descends from, and then the copies that were proposed since.
+    boot
+        The run of the kernel, or empty if ``/data`` is synced. A power loss can leave less than the last copy.
+    """
+
+    lease: Word
+    update: bytes
+    states: Annotated[tuple[Word, ...], Meta(min_length=1)]
+    boot: str
+
+
+class Fit(Enum):
+    """``/data`` continues the confirmed state, on the same version or on an older one; or it does not."""
+
+    CURRENT = auto()
+    OUTDATED = auto()
+    FOREIGN = auto()
+
+
+def is_replaced(origin: Origin, lease: bytes, updates: Sequence[Update]) -> bool:
+    """Return whether the owner has restored a state since the layout, even the very same one."""
+    number = Update.decode(origin.update).number
+    return origin.lease != lease or any(each.state and each.number > number for each in updates)
+
+
+def fit_of(origin: Origin, lease: bytes, roots: Roots, updates: Sequence[Update], boot: str) -> Fit:
+    """Compare ``/data`` with the confirmed roots and the latest updates."""
+    if (
+        origin.boot not in ("", boot)
+        or roots.state not in origin.states
+        or is_replaced(origin, lease, updates)
+    ):
+        return Fit.FOREIGN
+    return Fit.CURRENT if origin.update == roots.update else Fit.OUTDATED
+
+
+def choose_port(wanted: int, ports: Sequence[int]) -> tuple[int, str]:
+    """Return the server's port among those that are open, or 0 and the reason."""
+    ports = sorted(set(ports))
+    names = ", ".join(map(str, ports[:PORTS_NAMED_MAX]))
+    if not ports:
+        return 0, "the server has opened no TCP port: its command must start a server that keeps running"
+    if wanted and wanted not in ports:
+        return 0, f"the server listens on {names}, but not on {wanted}: correct --port"
+    if not wanted and len(ports) > 1:
+        return 0, f"the server listens on several ports ({names}): choose one with --port"
+    return wanted or ports[0], ""
+
+
+def may_visit(visitors: Visitors, *, is_owner: bool, is_member: bool) -> bool:
+    """Return whether an account's login counts. A public service also takes visitors without one."""
+    return is_member and (is_owner or visitors != "owner")
+
+
+def is_due(seconds: int, since: float, now: float) -> bool:
+    """Return whether the Unix time has reached a multiple of `seconds` after `since`."""
+    return now // seconds > since // seconds

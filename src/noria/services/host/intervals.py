@@ -1,0 +1,43 @@
+"""How often a host acts for a service, and how long it waits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Intervals:
+    """All values are in seconds.
+
+    Attributes
+    ----------
+    tick, check
+        Between looks at the leader's promise, and between readings of a jail's CPU time and limits.
+    copy, copy_failure, last_copy
+        Between copies; how long they may fail before the server stops; how long a stopping node tries one.
+    grace
+        From SIGTERM to SIGKILL.
+    restart, restart_max
+        The first and the longest pause after a failure.
+    step_down
+        How long a leader's own machine may fail while another is ready.
+    membership
+        How long an answer about a member counts, and how often open channels are checked.
+    opening
+        How long a new channel or command waits for the service.
+    poll
+        How long a call waits for news.
+    """
+
+    tick: float = 0.1
+    check: float = 0.25
+    copy: float = 60
+    copy_failure: float = 300
+    last_copy: float = 15
+    grace: float = 5
+    restart: float = 1
+    restart_max: float = 60
+    step_down: float = 60
+    membership: float = 3
+    opening: float = 20
+    poll: float = 3

@@ -1,0 +1,105 @@
+"""Keeps one version's server running: starts it, finds its port, and starts it again when it ends."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from noria.primitives.backoff import Backoff
+from noria.primitives.concurrency.background import loop_time
+from noria.services.host.decisions import choose_port
+from noria.services.host.intervals import Intervals
+from noria.services.host.log import ServiceLog
+from noria.services.host.run import JailPaused, Run
+from noria.services.jail.server import Process
+from noria.services.settings import ServiceSettings
+
+KILLED: Final = -9
+STARTING: Final = "the server is starting"
+
+
+@dataclass(slots=True)
+class Instance:
+    """One start of the server. `ended` gives its exit code, and `ports` are those of the last look."""
+
+    run: Run
+    process: Process
+    ended: asyncio.Task[int]
+    port: int = 0
+    ports: list[int] | None = None
+
+
+class ServerProcess:
+    """Its attributes are those of `ServiceStatus`. `is_failing` tells that waiting may not help."""
+
+    def __init__(self, settings: ServiceSettings, log: ServiceLog, intervals: Intervals) -> None:
+        self.instance: Instance | None = None
+        self.reason = STARTING
+        self.is_failing = False
+        self.restarts = 0
+        self.exit_code: int | None = None
+        self.has_served = False
+        self._settings = settings
+        self._log = log
+        self._backoff = Backoff(intervals.restart, intervals.restart_max)
+
+    @property
+    def port(self) -> int:
+        """The port of a server that is known to run, or 0."""
+        instance = self.instance
+        return instance.port if instance and not (instance.ended.done() or instance.run.is_closed) else 0
+
+    async def tend(self, run: Run) -> None:
+        """Take the next step. Raises `MachineFailure`."""
+        instance = self.instance
+        if instance is None:
+            if loop_time() >= self._backoff.due:
+                await self._start(run)
+        elif instance.ended.done():
+            self.instance = None
+            code = instance.ended.result()
+            how = f"signal {-code}" if code < 0 else f"exit code {code}"
+            self.note_end(code, f"the server has ended with {how}")
+        elif not instance.port:
+            await self._find_port(instance)
+
+    def note_end(self, exit_code: int, reason: str) -> None:
+        """Count an end that nobody has asked for, and delay the next start."""
+        self.restarts += 1
+        self.exit_code = exit_code
+        self.reason = reason
+        self.is_failing = True
+        self._backoff.delay(loop_time())
+        self._log.remark(f"{reason}; it starts again in {self._backoff.pause:g} s")
+
+    async def stop(self) -> None:
+        """End the server and its descendants. Raises `MachineFailure`."""
+        instance = self.instance
+        self.instance = None
+        if instance is not None:
+            self.reason = STARTING
+            self.is_failing = False
+            await instance.run.stop(instance.process)
+
+    async def _start(self, run: Run) -> None:
+        with suppress(JailPaused):
+            process = await run.spawn(self._settings.command, self._log.write)
+            self.instance = Instance(run, process, asyncio.create_task(process.wait()))
+            self.reason = STARTING
+            self.is_failing = False
+
+    async def _find_port(self, instance: Instance) -> None:
+        """Choose when two looks agree, because a server with several ports opens one after another."""
+        ports = await instance.run.jail.ports(instance.process)
+        is_steady = ports == instance.ports
+        instance.ports = ports
+        if not is_steady:
+            return
+        instance.port, reason = choose_port(self._settings.port, ports)
+        self.is_failing = len(set(ports)) > 1 and not self._settings.port
+        if ports and reason != self.reason:
+            self._log.remark(reason or f"the server listens on port {instance.port}")
+        self.reason = reason
+        self.has_served |= bool(instance.port)

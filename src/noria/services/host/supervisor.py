@@ -1,0 +1,408 @@
+"""Runs one service while this host leads it, and stands by otherwise."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from noria._core import MachineFailure
+from noria.bindings.access import ChainAccessError
+from noria.hosting.heads import SEATS
+from noria.hosting.host.replica import RUN_ERRORS
+from noria.hosting.messages import MalformedAppMessage
+from noria.native.jail.exchange import LimitReached
+from noria.native.jail.process import JailUnavailable
+from noria.network.errors import Refusal, TransportError
+from noria.primitives.backoff import Backoff
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time, race
+from noria.services.host.allowance import Allowance
+from noria.services.host.commands import Commands
+from noria.services.host.consent import Consents
+from noria.services.host.copies import DEPOSED, TEXT_MAX, Copier, Fetcher
+from noria.services.host.decisions import Action, Facts, Fit, Hold, holds_of
+from noria.services.host.intervals import Intervals
+from noria.services.host.log import ServiceLog
+from noria.services.host.process import KILLED
+from noria.services.host.readiness import Program, Readiness
+from noria.services.host.run import Run
+from noria.services.host.seat import Seat
+from noria.services.host.working import WorkingData
+from noria.services.jail.server import ServerJail
+from noria.services.messages import Copied, GetService, Phase, ServiceStatus, TakeCopy
+
+COPIES_MAX: Final = 8
+NOT_LEADER: Final = "421 this host does not lead the service"
+_KNOWN_ERRORS: Final = (JailUnavailable, ChainAccessError, *RUN_ERRORS)
+
+_log = structlog.get_logger(__name__)
+
+
+class Supervisor:
+    """One service on one host, with its files in `folder`. Only its own loop opens and closes jails."""
+
+    def __init__(self, folder: Path, seat: Seat, consents: Consents, intervals: Intervals) -> None:
+        self.seat = seat
+        self.replica = replica = seat.replica
+        self.log = log = ServiceLog(replica.add_log)
+        self.allowance = Allowance()
+        self.readiness = Readiness(replica, consents, log, intervals)
+        self.data = WorkingData(folder, replica, log)
+        self.copier = Copier(seat, self.data, self.allowance, self._standstill, log, intervals)
+        self.fetcher = Fetcher(replica, intervals)
+        self.commands = Commands(self._jail_for_command, self.copier.take, intervals)
+        self._scratch = folder / "jail"
+        self._consents = consents
+        self._intervals = intervals
+        self._run: Run | None = None
+        self._starting = asyncio.Lock()
+        self._problem = ""
+        """The last failure of this machine, until a jail has worked for a while."""
+        self._failing_since: float | None = None
+        self._backoff = Backoff(intervals.restart, intervals.restart_max)
+        self._started_at = 0.0
+        self._stuck = ""
+        """Why ``/data`` cannot move to the new version."""
+        self._halted_until = 0.0
+        self._told = ""
+        self._copies: dict[bytes, asyncio.Task[str]] = {}
+        self._tasks = BackgroundTasks(f"service {replica.app.name}")
+
+    async def run(self) -> None:
+        """Work until cancelled. Then stop the server, and take a last copy if the other hosts answer."""
+        self._tasks.spawn(self.copier.copy_regularly())
+        self._tasks.spawn(self.copier.confirm_use())
+        try:
+            while True:
+                try:
+                    await self._step()
+                except Exception as error:
+                    await self._recover(error)
+                await asyncio.sleep(self._intervals.tick)
+        finally:
+            await self._finish()
+
+    # ------------------------------------------------------------ answers
+
+    def holds(self) -> list[Hold]:
+        """Return what keeps the service from serving at this moment."""
+        replica = self.replica
+        now = time.time()
+        self.allowance.follow(replica.app.use // 3 // replica.app.price, replica.roots.start_time, now)
+        facts = Facts(
+            may_serve=replica.may_serve,
+            is_frozen=replica.app.is_frozen,
+            is_halted=loop_time() < self._halted_until,
+            is_spent=self.allowance.is_spent or not replica.meter.allows(),
+            is_unconfirmed=self.allowance.is_overdue(now),
+            refusal=self.readiness.refusal,
+            copy_problem=self._stuck or self.copier.lasting_problem,
+        )
+        return holds_of(facts)
+
+    def status(self) -> ServiceStatus:
+        """Describe this host's part."""
+        readiness = self.readiness
+        phase, reason = self._phase()
+        server = readiness.program.server if readiness.program else None
+        left = self.data.left
+        return ServiceStatus(
+            phase,
+            reason[:TEXT_MAX],
+            version=readiness.number,
+            is_ready=readiness.is_ready and not self._problem,
+            run=self._run.id if self._run and not self._run.is_closed else b"",
+            port=server.port if server else 0,
+            restarts=server.restarts if server else 0,
+            exit_code=server.exit_code if server else None,
+            has_served=bool(server and server.has_served),
+            copied_at=self.copier.copied_at if self.seat.leads else 0,
+            skipped=self.copier.skipped if self.seat.leads else (),
+            left_at=left.time if left else 0,
+        )
+
+    async def take_copy(self, order: TakeCopy) -> Copied:
+        """Begin a copy unless it has begun, and wait a moment for it. Raises `Refusal`."""
+        if order.id not in self._copies:
+            if not self.seat.leads:
+                raise Refusal(NOT_LEADER)
+            if len(self._copies) >= COPIES_MAX:
+                if (oldest := next((key for key, task in self._copies.items() if task.done()), None)) is None:
+                    raise Refusal("too many copies are under way: try again later")
+                del self._copies[oldest]
+            self._copies[order.id] = self._tasks.spawn(self._halt_and_copy(order.stop_seconds))
+        task = self._copies[order.id]
+        await asyncio.wait([task], timeout=self._intervals.poll)
+        if not task.done():
+            return Copied(is_done=False)
+        problem = "this host is stopping" if task.cancelled() else task.result()
+        return Copied(not problem, problem)
+
+    def _phase(self) -> tuple[Phase, str]:
+        readiness = self.readiness
+        installation = readiness.installation
+        problem = readiness.refusal or self._problem
+        is_installing = installation is not None and installation.folders is None and not problem
+        leads = self.seat.leads
+        holds = self.holds() if leads else []
+        if holds and not holds[0].is_brief:
+            return "paused" if holds[0].action is Action.PAUSE else "stopped", holds[0].reason
+        if installation and is_installing:
+            return "installing", installation.note or "the packages are being installed"
+        if not leads:
+            return "standby", problem
+        server = readiness.program.server if readiness.program else None
+        if server and server.port:
+            if holds:
+                return "paused", holds[0].reason
+            return "running", self.copier.problem and f"the last copy has failed: {self.copier.problem}"
+        if problem or (server and server.is_failing):
+            return "stopped", problem or (server.reason if server else "")
+        return "starting", holds[0].reason if holds else server.reason if server else ""
+
+    def _jail_for_command(self) -> Run:
+        if not self.seat.leads:
+            raise Refusal(NOT_LEADER)
+        for hold in self.holds():
+            if hold.action is not Action.STOP and not hold.is_brief:
+                raise Refusal(f"{hold.status} {hold.reason}")
+        if self._run is None or self._run.is_closed or not self.readiness.is_current:
+            raise Refusal(f"503 the service has no jail now: {self._phase()[1]}")
+        return self._run
+
+    async def _halt_and_copy(self, stop_seconds: int) -> str:
+        if not stop_seconds:
+            return await self.copier.take()
+        self._halted_until = math.inf
+        problem = DEPOSED
+        try:
+            async with asyncio.timeout(self._intervals.copy_failure):
+                while self._run is not None or self._starting.locked():
+                    await asyncio.sleep(self._intervals.tick)
+            problem = await self.copier.take()
+        except TimeoutError:
+            problem = "the server has not stopped in time"
+        finally:
+            self._halted_until = 0 if problem else loop_time() + stop_seconds
+        return problem
+
+    # ------------------------------------------------------------ steps
+
+    async def _step(self) -> None:
+        readiness = self.readiness
+        self.holds()
+        if self._run and not (self.seat.leads and readiness.is_current):
+            await self._close_jail(is_gentle=self.seat.leads)
+        if not readiness.is_current:
+            await readiness.load()
+            if self._halted_until < math.inf:
+                self._halted_until = 0
+            self._stuck = ""
+        await readiness.review(leads=self.seat.leads, has_jail=self._run is not None)
+        if self.seat.leads:
+            await self._lead()
+            await self._consider_stepping_down()
+        else:
+            await self._stand_by()
+        await self.data.tidy()
+
+    async def _stand_by(self) -> None:
+        await self._close_jail(is_gentle=False)
+        self._stuck = ""
+        self._failing_since = None
+        if self.readiness.program:
+            self.readiness.program.schedules.skip()
+        origin = self.data.origin
+        if origin and (self.seat.is_deposed or origin.lease != self.replica.record.term.lease):
+            async with self.data.lock:
+                await self.data.set_aside()
+        self._problem = ""
+
+    async def _lead(self) -> None:
+        program = self.readiness.program
+        holds = self.holds()
+        actions = {hold.action for hold in holds}
+        self._tell(next((hold.reason for hold in holds if not hold.is_brief), ""))
+        if program is None or Action.CLOSE in actions or not self.readiness.is_ready:
+            if self._run is not None:
+                await self._close_jail(is_gentle=True)
+                self.copier.hurry()
+        elif self._run is None:
+            if Action.PAUSE not in actions and self.seat.is_settled and await self._arrange_data():
+                await self._open_jail(program)
+        elif self._run.is_closed:
+            await self._bury(self._run, program)
+        elif self._stuck and not (self.copier.problem or self.commands.is_busy):
+            await self._close_jail(is_gentle=False)
+        elif Action.STOP in actions:
+            await self._stop_processes(program)
+        elif not actions:
+            await program.server.tend(self._run)
+            await program.schedules.tend(self._run)
+            if program.server.port or loop_time() > self._started_at + self._intervals.restart_max:
+                self._problem = ""
+
+    async def _arrange_data(self) -> bool:
+        """Make ``/data`` continue the confirmed state. Return whether a jail may open on it."""
+        data = self.data
+        fit = data.fit
+        if fit is Fit.OUTDATED and (problem := await self.copier.take()):
+            # The owner needs a jail to delete files, but no server runs on the old version's files.
+            self._stuck = problem
+            return data.fit is Fit.OUTDATED
+        self._stuck = ""
+        if fit is not Fit.CURRENT:
+            async with data.lock:
+                if not (self.seat.leads and self.seat.is_settled and data.fit is fit):
+                    return False
+                if fit is Fit.FOREIGN:
+                    await data.set_aside()
+                await data.lay_out()
+            self.copier.begin()
+        elif not self.copier.copied_at:
+            self.copier.hurry()
+        return data.fit is Fit.CURRENT
+
+    async def _open_jail(self, program: Program) -> None:
+        machine = self._consents.machine
+        installation = self.readiness.installation
+        assert machine is not None
+        assert installation is not None
+        await self.data.note_open()
+        async with self._starting:
+            if not (self.readiness.is_current and self._may_run()) or loop_time() < self._halted_until:
+                return
+            jail = await ServerJail.start(
+                self._scratch,
+                self.data.path,
+                machine.view,
+                program.settings,
+                program.variables,
+                installation.folders or (),
+                niceness=machine.settings.niceness,
+                storage_bytes=machine.settings.storage_bytes,
+            )
+            self._run = Run(jail, self._may_run, self._charge, self._intervals)
+            self._started_at = loop_time()
+
+    async def _bury(self, run: Run, program: Program) -> None:
+        """Deal with a jail that has ended by itself. A limit is the service's fault, not the machine's."""
+        await self._close_jail(is_gentle=False)
+        if isinstance(run.failure, LimitReached):
+            program.server.note_end(KILLED, f"the service was killed, because {run.failure.reason}")
+        elif run.failure is not None:
+            raise run.failure
+
+    async def _stop_processes(self, program: Program) -> None:
+        await asyncio.gather(program.server.stop(), program.schedules.stop())
+
+    async def _close_jail(self, *, is_gentle: bool) -> None:
+        run = self._run
+        if run is None:
+            return
+        program = self.readiness.program
+        assert program is not None
+        try:
+            if is_gentle:
+                with suppress(MachineFailure):
+                    await self._stop_processes(program)
+        finally:
+            await run.close()
+        self._run = None
+        await self._stop_processes(program)
+
+    @asynccontextmanager
+    async def _standstill(self) -> AsyncIterator[None]:
+        async with self._starting:
+            if self._run is None:
+                yield
+            else:
+                async with self._run.standstill():
+                    yield
+
+    def _may_run(self) -> bool:
+        return all(hold.action is not Action.PAUSE for hold in self.holds())
+
+    def _charge(self, fuel: int) -> None:
+        self.replica.meter.charge(fuel)
+        self.allowance.charge(fuel, time.time())
+
+    def _tell(self, reason: str) -> None:
+        if reason and reason not in (self._told, self.readiness.refusal):
+            self.log.remark(reason)
+        self._told = reason
+
+    # ------------------------------------------------------------ failures
+
+    async def _recover(self, error: Exception) -> None:
+        """Report a failure, end the jail, and pause before the next attempt."""
+        run = self._run
+        if run and run.is_closed and isinstance(run.failure, LimitReached):
+            return
+        is_known = isinstance(error, _KNOWN_ERRORS)
+        problem = f"the host has failed: {error if is_known else repr(error)}"[:TEXT_MAX]
+        if problem != self._problem:
+            self.log.remark(problem)
+            _log.warning("service_failed", app=self.replica.app.name, reason=problem, exc_info=not is_known)
+        self._problem = problem
+        self._backoff.delay(loop_time())
+        try:
+            await self._close_jail(is_gentle=False)
+            await self._consider_stepping_down()
+        except Exception:
+            _log.exception("service_not_recovered", app=self.replica.app.name)
+        await asyncio.sleep(self._backoff.pause)
+
+    async def _consider_stepping_down(self) -> None:
+        """Nobody drops a leader whose notes and heads are fine, so one that cannot run must fall silent."""
+        if not (self.seat.leads and (self.readiness.refusal or self._problem)):
+            self._failing_since = None
+            return
+        self._failing_since = self._failing_since or loop_time()
+        is_running = self._run is not None and not self._run.is_closed
+        if is_running or loop_time() < self._failing_since + self._intervals.step_down:
+            return
+        # The next look comes after half the wait.
+        self._failing_since = loop_time() - self._intervals.step_down / 2
+        others = self.seat.others
+        if len(others) < SEATS - 1 or not self.replica.may_serve:
+            return
+        for host in others:
+            with suppress(TransportError, MalformedAppMessage):
+                status = await self.seat.ask(host, GetService(), ServiceStatus)
+                if status.is_ready and status.version == self.readiness.number:
+                    await self._take_last_copy()
+                    self.log.remark("this host steps down, because another can run the service")
+                    self.replica.step_down()
+                    return
+
+    async def _take_last_copy(self) -> None:
+        async def while_heard() -> str:
+            while self.replica.may_serve:
+                await asyncio.sleep(self._intervals.tick)
+            return ""
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._intervals.last_copy):
+                await race(self.copier.take(), while_heard())
+
+    async def _finish(self) -> None:
+        try:
+            await self._close_jail(is_gentle=self.replica.may_serve)
+            await self._tasks.stop()
+            await self.commands.close()
+            if self.data.origin and self.seat.leads and self.replica.may_serve:
+                await self._take_last_copy()
+            await self.data.sync()
+        finally:
+            await self._tasks.stop()
+            await self.commands.close()
+            await self.fetcher.close()
+            await self.readiness.release()
+            self.log.flush()

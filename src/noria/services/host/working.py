@@ -1,0 +1,199 @@
+"""A host's own ``/data`` of one service: where it comes from, and what the host has set aside."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from noria.hosting.host.replica import Replica
+from noria.hosting.host.service import KEEP_SECONDS
+from noria.hosting.hub.money import HOUR
+from noria.hosting.messages import decode, encode
+from noria.hosting.version import CHUNK_BYTES, Update
+from noria.primitives.types import Hash32
+from noria.services.host.decisions import Fit, Origin, fit_of, is_replaced
+from noria.services.host.log import ServiceLog
+from noria.services.jail.data import DataTooLarge, Scan, lay_out, remove_data, scan, sync_data
+from noria.services.messages import Left
+from noria.work.units.ids import BlobId
+
+ORIGIN: Final = "service-origin"
+LEFT: Final = "service-left"
+PENDING_MAX: Final = 4
+CHUNKS_PER_SAVE: Final = (4 << 20) // CHUNK_BYTES
+"""The member's records wait for the same lock, and with them its notes."""
+
+_T = TypeVar("_T")
+
+
+class WorkingData:
+    """The folder `path` counts only while there is an `origin`. Hold `lock` to scan or change either."""
+
+    def __init__(self, folder: Path, replica: Replica, log: ServiceLog) -> None:
+        self.path = folder / "data"
+        self.lock = asyncio.Lock()
+        self._oversized = folder / "oversized"
+        self._replica = replica
+        self._store = replica.store
+        self._log = log
+        saved = self._store.record(ORIGIN)
+        self.origin = decode(saved, Origin) if saved and self.path.exists() else None
+        saved = self._store.record(LEFT)
+        self._left = decode(saved, Left) if saved else None
+        self._kept_at = 0.0
+
+    @property
+    def left(self) -> Left | None:
+        """What this host has set aside in the last week."""
+        return self._left if self._left and time.time() < self._left.time + KEEP_SECONDS else None
+
+    @property
+    def fit(self) -> Fit | None:
+        """How the folder relates to the confirmed head, if there is one."""
+        replica = self._replica
+        if self.origin is None:
+            return None
+        return fit_of(self.origin, replica.record.term.lease, replica.roots, replica.versions, _boot())
+
+    async def lay_out(self) -> None:
+        """Replace the folder with the confirmed version and state. It must hold nothing newer."""
+        replica = self._replica
+        roots = replica.roots
+        origin = Origin(replica.record.term.lease, roots.update, (roots.state,), _boot())
+        position = await replica.content.load(roots)
+        await self._remove()
+        self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        await _to_its_end(lambda: lay_out(position.version, position.state, self._store.read, self.path))
+        await self._record(origin)
+
+    async def scan(self) -> Scan:
+        """Read the folder, in which no process may run. Raises `DataTooLarge`."""
+        assert self.origin is not None
+        version = Update.decode(self.origin.update).root
+        previous = BlobId(self.origin.states[0])
+        return await _to_its_end(lambda: scan(self.path, *map(self._store.folder, (version, previous))))
+
+    async def save(self, found: Scan) -> None:
+        """Put a scanned state into the store, which keeps it for an hour."""
+        self._replica.content.pin(found.state.id)
+        await asyncio.to_thread(self._store.save, {found.state.id: found.state.manifest})
+        chunks = list(found.chunks.items())
+        for at in range(0, len(chunks), CHUNKS_PER_SAVE):
+            await asyncio.to_thread(self._store.save, dict(chunks[at : at + CHUNKS_PER_SAVE]))
+
+    async def note_proposed(self, state: Hash32) -> None:
+        """Record that a copy may become the confirmed state."""
+        assert self.origin is not None
+        first, *pending = self.origin.states
+        if state not in self.origin.states:
+            await self._record(replace(self.origin, states=(first, *pending[1 - PENDING_MAX :], state)))
+
+    async def note_confirmed(self, state: Hash32) -> None:
+        """Record that a copy is the confirmed state, and that no other is under way."""
+        assert self.origin is not None
+        if self.origin.states != (state,):
+            await self._record(replace(self.origin, states=(state,)))
+
+    async def note_open(self) -> None:
+        """Record that processes may write to the folder."""
+        if self.origin is not None and self.origin.boot != _boot():
+            async with self.lock:
+                await self._record(replace(self.origin, boot=_boot()))
+
+    async def sync(self) -> None:
+        """Let the folder, in which no process may run, count after the machine's next start too."""
+        async with self.lock:
+            if self.origin is not None and self.origin.boot == _boot():
+                await _to_its_end(lambda: sync_data(self.path))
+                await self._record(replace(self.origin, boot=""))
+
+    async def set_aside(self) -> None:
+        """Remove the folder. Keep it for a week if it has anything that the service's history lacks."""
+        origin = self.origin
+        assert origin is not None
+        replica = self._replica
+        try:
+            found = await self.scan()
+        except DataTooLarge as error:
+            await _to_its_end(lambda: remove_data(self._oversized))
+            self.path.rename(self._oversized)
+            self._oversized.with_suffix(".time").touch()
+            self._log.remark(
+                f"this host's newer data cannot be copied ({error}): for a week, the miner's owner finds it"
+                f" in {Path(*self._oversized.parts[-4:])} in the node's folder"
+            )
+        else:
+            known = [replica.roots.state]
+            if not is_replaced(origin, replica.app.lease, replica.versions):
+                known.append(origin.states[0])
+            if found.state.id not in known:
+                await self.save(found)
+                left = Left(origin.update, found.state.id, int(time.time()))
+                await self._keep(origin, left)
+                await asyncio.to_thread(self._store.save, {}, {LEFT: encode(left)})
+                self._left = left
+                self._log.remark("this host has set its newer data aside: `noria app backup --from` gets it")
+        await self._remove()
+
+    async def tidy(self) -> None:
+        """Each hour, renew the store's promise to keep what the folder needs, and delete what has expired."""
+        if time.time() < self._kept_at + HOUR or self.lock.locked():
+            return
+        async with self.lock:
+            await self._keep(self.origin, self.left)
+            mark = self._oversized.with_suffix(".time")
+            if mark.exists() and time.time() >= mark.stat().st_mtime + KEEP_SECONDS:
+                await _to_its_end(lambda: remove_data(self._oversized))
+                mark.unlink()
+
+    async def _remove(self) -> None:
+        await self._record(None)
+        await _to_its_end(lambda: remove_data(self.path))
+
+    async def _record(self, origin: Origin | None) -> None:
+        if origin is not None:
+            await self._keep(origin, self.left)
+        await asyncio.to_thread(self._store.save, {}, {ORIGIN: encode(origin) if origin else b""})
+        self.origin = origin
+        if origin is None:
+            await self._keep(None, self.left)
+
+    async def _keep(self, origin: Origin | None, left: Left | None) -> None:
+        """Keep the store, in which a host that returns after its dismissal sets the folder aside."""
+        roots: list[Hash32] = []
+        until = 0
+        if left is not None:
+            roots += Update.decode(left.update).root, left.state
+            until = left.time + KEEP_SECONDS
+        with suppress(FileNotFoundError):
+            until = max(until, int(self._oversized.with_suffix(".time").stat().st_mtime) + KEEP_SECONDS)
+            roots.append(self._replica.roots.version)
+        if origin is not None:
+            roots += Update.decode(origin.update).root, *origin.states
+            until = int(time.time()) + KEEP_SECONDS
+        await self._replica.keep([BlobId(root) for root in roots], until)
+        self._kept_at = time.time()
+
+
+async def _to_its_end(work: Callable[[], _T]) -> _T:
+    """Work in a thread. A cancelled caller waits for it, so that nothing else meets it in the folder."""
+    task = asyncio.create_task(asyncio.to_thread(work))
+    try:
+        return await asyncio.shield(task)
+    finally:
+        await asyncio.gather(task, return_exceptions=True)
+
+
+@cache
+def _boot() -> str:
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""
