@@ -29,6 +29,13 @@ contents = st.sampled_from([b"", b"x", DATABASE, b"z" * CHUNK_BYTES, b"z" * CHUN
 edits = st.lists(st.tuples(paths, st.sampled_from(["folder", "remove"]) | contents), max_size=6)
 
 
+@pytest.fixture
+def tmp_path():
+    """In memory, because some disks take milliseconds to remove a folder."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as name:
+        yield Path(name)
+
+
 def edit(root: Path, changes) -> None:
     for name, change in changes:
         path = root / name
@@ -56,7 +63,7 @@ def version_after(store: Store, root: Path, changes):
 @given(edits, st.lists(edits, min_size=1, max_size=3), edits)
 def test_a_copy_restores_the_folder_and_scanning_a_layout_changes_nothing(shipped, rounds, next_shipped):
     store = Store()
-    with tempfile.TemporaryDirectory() as name:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as name:
         root = Path(name)
         version = version_after(store, root / "v1", shipped)
         state = EMPTY
