@@ -125,6 +125,10 @@ class Hosts:
         """Stop the checks in progress."""
         await self._checks.stop()
 
+    async def app(self, name: str) -> App:
+        """Return the chain's record of an application that is open and not frozen."""
+        return (await self._open(name)).app
+
     async def version(self, name: str) -> tuple[Update, Headers]:
         """Return the owner's order that the hosts follow, and the headers that prove it."""
         known = await self._open(name)

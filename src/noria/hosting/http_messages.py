@@ -24,6 +24,9 @@ HOP_HEADERS: Final = rb"connection|keep-alive|te|trailer|transfer-encoding|upgra
 # A reverse proxy would obey the others, and serve its own files or routes.
 _DROPPED: Final = re.compile(HOP_HEADERS + rb"|alt-svc|x-accel-.*|x-.*send-?file2?|x-reproxy-.*")
 _COOKIE_DOMAIN: Final = re.compile(rb";[ \t]*domain[ \t]*(=[^;]*)?(?=;|$)", re.IGNORECASE)
+# A browser sends a cookie with an empty name as its bare value, which could pass for a pair.
+LOGIN_COOKIE: Final = re.compile(rb"[ \t=]*(__host-)?noria-login[ \t]*=", re.IGNORECASE)
+"""Matches the start of a service's login cookie, which no application may see or set."""
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
 """Names are in lower case."""
@@ -120,9 +123,16 @@ def parse_response(data: bytes, method: str = "GET") -> HttpResponse:
                 raise malformed
     except (httptools.HttpParserError, httptools.HttpParserUpgrade):
         raise malformed from None
-    headers = [
-        (name, _COOKIE_DOMAIN.sub(b"", value) if name == b"set-cookie" else value)
-        for name, value in parts.headers
-        if not _DROPPED.fullmatch(name) and (name != b"content-length" or method == "HEAD")
-    ]
+    headers = allowed_headers(parts.headers, keeps_length=method == "HEAD")
     return HttpResponse(status, headers, b"".join(parts.pieces))
+
+
+def allowed_headers(headers: Headers, *, keeps_length: bool) -> Headers:
+    """Return the headers of a response that an application may set. Its cookies stay with its host name."""
+    return [
+        (name, _COOKIE_DOMAIN.sub(b"", value) if name == b"set-cookie" else value)
+        for name, value in headers
+        if not _DROPPED.fullmatch(name)
+        and (name != b"content-length" or keeps_length)
+        and not (name == b"set-cookie" and LOGIN_COOKIE.match(value))
+    ]

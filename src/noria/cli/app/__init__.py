@@ -8,6 +8,7 @@ from noria.cli.shared.lazy_commands import Lazy, lazy_group
 
 COMMANDS: Final[dict[str, Lazy]] = {
     "run": Lazy("app.run:run", "Serve a web application on this machine, free of charge."),
+    "open": Lazy("app.open:open_app", "Open an application in the browser, logged in if it is a service."),
     "status": Lazy("app.status:status", "Show an application's hosts, version, state size and money."),
     "list": Lazy("app.status:list_apps", "List your applications and their money."),
     "logs": Lazy("app.status:logs", "Show the last lines that the application has logged on its hosts."),

@@ -4,21 +4,31 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
 from http import HTTPStatus
 from ipaddress import ip_address, ip_network
 from typing import Final
+from urllib.parse import unquote
 
 from starlette.types import Message, Receive, Scope, Send
 
 from noria.hosting.gateway.settings import GatewaySettings
+from noria.hosting.gateway.streams import (
+    LOGIN_PATH,
+    PRIVATE_PAGE,
+    Arrival,
+    Streams,
+    origin_of,
+    refuse_websocket,
+    without_logins,
+)
 from noria.hosting.http_messages import (
     BODY_BYTES_MAX,
     HEADER_BYTES_MAX,
     HOP_HEADERS,
-    Headers,
     HttpError,
     HttpRequest,
     HttpResponse,
@@ -31,6 +41,8 @@ BODY_SECONDS: Final = 30.0
 """The time to send a request's body, or to read one MiB of a response."""
 HELD_BYTES_MAX: Final = 256 * MIB
 """The limit for all bodies in transit. Those of one piece always pass."""
+STREAMS_MAX: Final = 256
+"""The open requests and WebSockets to native services of one visitor without a login."""
 _PIECE_BYTES: Final = 256 * 1024
 _VISITORS_MAX: Final = 65_536
 # WSGI cannot tell an underscore from a hyphen, so such a name could pass for another.
@@ -42,30 +54,50 @@ _BUSY: Final = "The gateway is busy with large transfers."
 
 
 class Front:
-    """Serves what `answer` returns. If it raises `HttpError`, the visitor gets a page of plain text."""
+    """Serves what `answer` returns. If it raises `HttpError`, the visitor gets a page of plain text.
+
+    `streams` takes the requests and WebSockets of native services.
+    """
 
     def __init__(
-        self, answer: Callable[[HttpRequest], Awaitable[HttpResponse]], settings: GatewaySettings
+        self,
+        answer: Callable[[HttpRequest], Awaitable[HttpResponse]],
+        settings: GatewaySettings,
+        streams: Streams | None = None,
     ) -> None:
         self._answer = answer
         self._settings = settings
+        self._streams = streams
         self._rate = RateLimit(Budget(settings.rate, 10 * settings.rate), _VISITORS_MAX)
+        self._streaming = Counter[bytes]()
         self._held = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         if scope["type"] != "http":
-            await send({"type": "websocket.close"})
+            await self._upgrade(scope, receive, send)
             return
         body = bytearray()
         is_read = False
         try:
-            name, headers, has_body = self._admit(scope)
-            if has_body:
+            arrival = self._admit(scope)
+            is_read = not arrival.has_body
+            upload = _Upload(receive, has_more=arrival.has_body)
+            try:
+                if await self._stream(arrival, scope, upload.receive, send):
+                    return
+            except HttpError as error:
+                if error.status != 408:
+                    await upload.discard()
+                is_read = not upload.has_more
+                raise
+            if arrival.has_body:
                 await self._read(receive, body)
             is_read = True
-            target = scope["raw_path"] + (b"?" + query if (query := scope["query_string"]) else b"")
-            response = await self._answer(HttpRequest(name, scope["method"], target, headers, bytes(body)))
+            if arrival.path == LOGIN_PATH:
+                raise HttpError(404, f"{arrival.name} is no native service, so it needs no login.")
+            request = HttpRequest(arrival.name, arrival.method, arrival.target, arrival.headers, bytes(body))
+            response = await self._answer(request)
             if len(response.body) > max(_PIECE_BYTES, HELD_BYTES_MAX - self._held):
                 raise HttpError(504, f"The request may have taken effect. {_BUSY}")
         except HttpError as error:
@@ -82,21 +114,60 @@ class Front:
         finally:
             self._held -= held
 
-    def _admit(self, scope: Scope) -> tuple[str, Headers, bool]:
-        """Return the application's name, the headers that it may see, and whether a body follows."""
+    async def _upgrade(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            if not (self._streams and await self._stream(self._admit(scope), scope, receive, send)):
+                await send({"type": "websocket.close"})
+        except HttpError as error:
+            await refuse_websocket(send, _error_page(error, closes=False))
+
+    async def _stream(self, arrival: Arrival, scope: Scope, receive: Receive, send: Send) -> bool:
+        """Serve a request to a native service, or return False."""
+        if self._streams is None or not await self._streams.is_native(arrival.name):
+            return False
+        visitor = _subscriber(arrival.address)
+        is_limited = self._settings.rate and not self._streams.is_logged_in(arrival)
+        if is_limited and self._streaming[visitor] >= STREAMS_MAX:
+            raise HttpError(429, f"Your address may have {STREAMS_MAX} requests open. Close some pages.")
+        self._streaming[visitor] += 1
+        try:
+            await self._streams.serve(arrival, scope, receive, send)
+        finally:
+            self._streaming[visitor] -= 1
+            if not self._streaming[visitor]:
+                del self._streaming[visitor]
+        return True
+
+    def _admit(self, scope: Scope) -> Arrival:
+        """Return a request's head as its application may see it. Refused requests count against the rate."""
         settings = self._settings
-        given = scope["headers"]
         # The last value of a forwarding header is the one that the proxy has added.
-        last: dict[bytes, bytes] = dict(given)
+        last: dict[bytes, bytes] = dict(scope["headers"])
         visitor = scope["client"][0]
-        scheme = b"http"
+        scheme = "http"
         if settings.proxy and _is_among(visitor, settings.proxy):
             with suppress(ValueError):
                 forwarded = last.get(b"x-forwarded-for", b"").rpartition(b",")[2].partition(b"%")[0]
                 visitor = str(ip_address(forwarded.strip().decode()))
-            scheme = b"https" if last.get(b"x-forwarded-proto") == b"https" else b"http"
-        if settings.rate and not self._rate.take(_subscriber(visitor)):
-            raise HttpError(429, f"Your address may send {settings.rate} requests a second. Try again later.")
+            scheme = "https" if last.get(b"x-forwarded-proto") == b"https" else "http"
+        try:
+            arrival = self._clean(scope, last, visitor, scheme)
+        except HttpError:
+            self._count(visitor)
+            raise
+        if not (self._streams and self._streams.is_logged_in(arrival)):
+            self._count(visitor)
+        return arrival
+
+    def _count(self, visitor: str) -> None:
+        rate = self._settings.rate
+        if rate and not self._rate.take(_subscriber(visitor)):
+            raise HttpError(429, f"Your address may send {rate} requests a second. Try again later.")
+
+    def _clean(self, scope: Scope, last: dict[bytes, bytes], visitor: str, scheme: str) -> Arrival:
+        settings = self._settings
+        given = scope["headers"]
+        method = scope.get("method", "GET")
         size = (
             len(scope["raw_path"]) + len(scope["query_string"]) + sum(len(n) + len(v) + 4 for n, v in given)
         )
@@ -104,19 +175,30 @@ class Front:
             raise HttpError(431, "The address and the headers exceed 32 KiB. Delete this site's cookies.")
         hosts = [value for key, value in given if key == b"host"]
         coding = last.get(b"transfer-encoding")
-        length = int(last.get(b"content-length", 0))
-        has_body = coding is not None or length > 0
-        if len(hosts) != 1 or scope["raw_path"][:1] != b"/" or scope["method"] == "CONNECT":
+        if len(hosts) != 1 or scope["raw_path"][:1] != b"/" or method == "CONNECT":
             raise HttpError(400, "A request needs one Host header and a path.")
         if (coding or b"chunked").strip().lower() != b"chunked":
             raise HttpError(400, "Send the body over plain HTTP/1.1, with a length or in chunks.")
-        if (name := settings.name_at(hosts[0].decode("latin-1").strip())) is None:
+        host = hosts[0].decode("latin-1").strip()
+        if (name := settings.name_at(host)) is None:
             raise HttpError(404, f"This gateway serves each application at NAME.{settings.domain}.")
         if name in settings.block:
             raise HttpError(403, f"This gateway does not serve the application {name}.")
-        headers = [pair for pair in given if not _DROPPED.fullmatch(pair[0])]
-        headers += (b"x-forwarded-for", visitor.encode()), (b"x-forwarded-proto", scheme)
-        return name, headers, has_body
+        headers, logins = without_logins([pair for pair in given if not _DROPPED.fullmatch(pair[0])])
+        headers += (b"x-forwarded-for", visitor.encode()), (b"x-forwarded-proto", scheme.encode())
+        query = scope["query_string"]
+        return Arrival(
+            name=name,
+            origin=origin_of(scheme, host),
+            address=visitor,
+            method=method,
+            path=unquote(scope["raw_path"]),
+            target=scope["raw_path"] + (b"?" + query if query else b""),
+            headers=headers,
+            logins=logins,
+            length=int(last[b"content-length"]) if b"content-length" in last else None,
+            is_chunked=coding is not None,
+        )
 
     async def _read(self, receive: Receive, body: bytearray) -> None:
         with suppress(TimeoutError):
@@ -137,8 +219,29 @@ class Front:
         raise HttpError(408, f"The request did not arrive within {BODY_SECONDS:g} s.")
 
 
+class _Upload:
+    """Notes whether more of a request's body is to come."""
+
+    def __init__(self, receive: Receive, *, has_more: bool) -> None:
+        self.has_more = has_more
+        self._receive = receive
+
+    async def receive(self) -> Message:
+        message = await self._receive()
+        self.has_more = message.get("more_body", False)
+        return message
+
+    async def discard(self) -> None:
+        """Read on before a refusal, because many clients send all before they read a response."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BODY_SECONDS):
+                size = 0
+                while self.has_more and size <= 4 * BODY_BYTES_MAX:
+                    size += len((await self.receive()).get("body", b""))
+
+
 def _error_page(error: HttpError, *, closes: bool) -> HttpResponse:
-    headers = [*_PLAIN, (b"cache-control", b"no-store")]
+    headers = [*_PLAIN, *PRIVATE_PAGE]
     if error.status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if closes:

@@ -53,6 +53,10 @@ class CorkedTransport(asyncio.Transport):
         """Return information from the underlying transport."""
         return self._transport.get_extra_info(name, default)
 
+    def get_write_buffer_size(self) -> int:
+        """Return the bytes that the underlying transport has yet to send."""
+        return self._transport.get_write_buffer_size()
+
     def pause_reading(self) -> None:
         """Stop receiving."""
         self._transport.pause_reading()

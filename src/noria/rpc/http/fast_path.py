@@ -139,13 +139,19 @@ class ShortCutProtocol(BoundedHttpProtocol):
             super().timeout_keep_alive_handler()
 
 
-def protocols(max_head_bytes: int, max_body_bytes: int) -> Callable[..., asyncio.Protocol]:
+def protocols(
+    max_head_bytes: int, max_body_bytes: int, *, relays: bool = False
+) -> Callable[..., asyncio.Protocol]:
     """Return a protocol factory for uvicorn, in the running event loop."""
     turn = _Turn(asyncio.get_running_loop())
 
     def protocol(**arguments: Any) -> asyncio.Protocol:
         return ShortCutProtocol(
-            **arguments, max_head_bytes=max_head_bytes, max_body_bytes=max_body_bytes, turn=turn
+            **arguments,
+            max_head_bytes=max_head_bytes,
+            max_body_bytes=max_body_bytes,
+            relays=relays,
+            turn=turn,
         )
 
     return protocol

@@ -36,10 +36,12 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         *,
         max_head_bytes: int,
         max_body_bytes: int,
+        relays: bool = False,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
         self._max_head_bytes = max_head_bytes
         self._max_request_bytes = max_head_bytes + _CHUNK_OVERHEAD * max_body_bytes
+        self._relays = relays
         self._in_head = True
         self._head_bytes = 0
         self._heads_in_data = 0
@@ -117,6 +119,12 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         super().on_headers_complete()
         # uvicorn appends trailers to this list, and the application must not take them for headers.
         self.headers = self.headers.copy()
+
+    def on_body(self, body: bytes) -> None:
+        """Take a piece of the body. A relay limits bodies itself, so only the bytes between pieces count."""
+        if self._relays and self.cycle is not None and not self.cycle.response_complete:
+            self._request_bytes = 0
+        super().on_body(body)
 
     def on_message_complete(self) -> None:
         """Finish the body and expect the next request's headers."""

@@ -7,18 +7,22 @@ import errno
 import math
 import socket
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import uvicorn
 from starlette.types import ASGIApp
 
 from noria.primitives.concurrency.background import stop_tasks
+from noria.primitives.concurrency.room import Room
 from noria.primitives.errors import Error
 from noria.rpc.config import RpcConfig
 from noria.rpc.http.fast_path import protocols
 from noria.rpc.http.protocol import BoundedHttpProtocol
+from noria.rpc.http.relayed import RelayedWebSocketProtocol
 
 _BACKLOG: Final = 1_024
+_SWEPT: Final = (BoundedHttpProtocol, RelayedWebSocketProtocol)
 
 
 class CannotListen(Error, OSError):
@@ -26,14 +30,24 @@ class CannotListen(Error, OSError):
 
 
 class HttpServer:
-    """Serves `app` at the address in `config`. Call `bind`, `start` and `stop`, in this order."""
+    """Serves `app` at the address in `config`. Call `bind`, `start` and `stop`, in this order.
+
+    If it `relays` other servers' connections, `app` must limit request bodies itself, and its WebSockets
+    share ``max_buffered_bytes``.
+    """
 
     def __init__(
-        self, app: ASGIApp, config: RpcConfig, on_sweep: Callable[[], object] = lambda: None
+        self,
+        app: ASGIApp,
+        config: RpcConfig,
+        on_sweep: Callable[[], object] = lambda: None,
+        *,
+        relays: bool = False,
     ) -> None:
         self._app = app
         self._config = config
         self._on_sweep = on_sweep
+        self._relays = relays
         self._socket: socket.socket | None = None
         self._server: uvicorn.Server | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -54,6 +68,9 @@ class HttpServer:
     def bind(self) -> None:
         """Take the port, or raise `CannotListen`."""
         self._socket = _listen(self._config.host, self._config.port)
+        if self._relays:
+            # Connections inherit this. Nothing else notices that a quiet stream's visitor has vanished.
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
     async def start(self) -> None:
         """Serve until `stop`."""
@@ -93,11 +110,12 @@ class HttpServer:
 
     def _uvicorn_config(self) -> uvicorn.Config:
         config = self._config
+        relayed = partial(RelayedWebSocketProtocol, room=Room(config.max_buffered_bytes))
         return uvicorn.Config(
             self._app,
             interface="asgi3",
-            http=protocols(config.max_header_bytes, config.max_body_bytes),  # type: ignore[arg-type] # any factory of protocols will do
-            ws="websockets-sansio",
+            http=protocols(config.max_header_bytes, config.max_body_bytes, relays=self._relays),  # type: ignore[arg-type] # any factory of protocols will do
+            ws=relayed if self._relays else "websockets-sansio",  # type: ignore[arg-type]
             ws_max_size=config.max_websocket_message_bytes,
             # Compression would let a small message grow in memory, and costs more than it saves.
             ws_per_message_deflate=False,
@@ -121,7 +139,7 @@ class HttpServer:
             await asyncio.sleep(min(limit / 2, 5.0))
             self._on_sweep()
             for connection in list(self._server.server_state.connections if self._server else ()):
-                if isinstance(connection, BoundedHttpProtocol) and connection.is_stuck(limit):
+                if isinstance(connection, _SWEPT) and connection.is_stuck(limit):
                     connection.transport.abort()
 
 

@@ -1,0 +1,1 @@
+"""The part of a gateway that streams requests and WebSockets to native services, and logs visitors in."""
