@@ -98,6 +98,19 @@ async def test_a_small_channel_waits_for_only_a_few_batches_of_a_download():
     reading.cancel()
 
 
+@virtually
+async def test_readers_that_have_stalled_leave_a_new_download_a_large_window():
+    async def seconds_of(channel, count):
+        begin = loop_time()
+        while count > 0:
+            count -= len(await channel.read())
+        return loop_time() - begin
+
+    wire = Wire(echo_or_flood)
+    times = [await seconds_of(wire.client.open(b"flood"), 8 << 20) for _ in range(10)]
+    assert times[-1] < 3 * times[0]
+
+
 @pytest.mark.parametrize("ending", ["returns", "fails", "refuses late", "is interrupted"])
 @virtually
 async def test_an_unfinished_answer_is_no_clean_end(ending):

@@ -78,7 +78,9 @@ class Inbox:
         """Return new credit for the sender, which may be 0. Call this only if it `owes_credit`."""
         now = loop_time()
         if now - self._granted_at < _FAST_SECONDS:
-            self._window += self._pool.borrow(min(3 * self._window, WINDOW_BYTES_MAX - self._window))
+            # A reader that stalls keeps its window, so each leaves most of the pool to the next.
+            wanted = min(4 * self._window, WINDOW_BYTES_MAX, self._pool.free // 4)
+            self._window += self._pool.borrow(max(0, wanted - self._window))
         elif now - self._granted_at > _SLOW_SECONDS:
             self._shrink(max(self._base, self._window // 2))
         self._granted_at = now
