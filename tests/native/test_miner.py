@@ -489,6 +489,17 @@ async def test_calls_share_the_memory(world):
     assert (polled.running, polled.queued) == (1, 1)
 
 
+async def test_calls_leave_a_service_its_memory(world):
+    world.miner.service.native.reserve(GIB)
+    assert (await world.offer()).memory_bytes == GIB
+    boss = await world.hire()
+    await boss.order(call(boss, 0), call(boss, 1))
+    polled = await boss.collect(0)
+    assert (polled.running, polled.queued) == (1, 1)
+    world.miner.service.native.reserve(0)
+    await world.run(1)
+
+
 async def test_calls_and_sandbox_units_take_turns(world, spin):  # noqa: F811
     boss = await world.hire()
     world.miner.chain.open(2, program=spin)

@@ -30,7 +30,7 @@ from noria.services.tickets import Audience, sign_ticket
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, hosting_chain
-from tests.hosting.cluster import PATIENT, Cluster
+from tests.hosting.cluster import Cluster
 from tests.native.jails import require_jail
 from tests.network.memory import MemoryNetwork
 
@@ -40,7 +40,9 @@ PYTHON = f"3.{sys.version_info[1]}"
 FAST = Intervals(
     tick=0.02, check=0.05, copy=3600, restart=0.05, grace=2, membership=0.1, poll=0.5, opening=30
 )
-BRISK = Timing(silence=2)
+BRISK = Timing(silence=3)
+STEADY = Timing(silence=8)
+"""A restarted leader keeps its seat, and soon has a new promise."""
 SERVER = """
 import json, os, socket, socketserver, sqlite3, struct, time
 
@@ -241,7 +243,7 @@ class Group(Cluster):
 
 
 @asynccontextmanager
-async def service_group(folder, timing=PATIENT, intervals=FAST, **terms):
+async def service_group(folder, timing=STEADY, intervals=FAST, **terms):
     """Run three hosts, with an open application of a member."""
     require_jail()
     async with hosting_chain(folder / "chain", 3, base_fee_per_gas=7) as chain:

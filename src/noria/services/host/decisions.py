@@ -78,14 +78,11 @@ class Origin(Struct, frozen=True):
         The encoded update from whose version it was laid out.
     states
         The last confirmed state that it descends from, and then the copies that were proposed since.
-    boot
-        The run of the kernel, or empty if ``/data`` is synced. A power loss can leave less than the last copy.
     """
 
     lease: Word
     update: bytes
     states: Annotated[tuple[Word, ...], Meta(min_length=1)]
-    boot: str
 
 
 class Fit(Enum):
@@ -102,13 +99,9 @@ def is_replaced(origin: Origin, lease: bytes, updates: Sequence[Update]) -> bool
     return origin.lease != lease or any(each.state and each.number > number for each in updates)
 
 
-def fit_of(origin: Origin, lease: bytes, roots: Roots, updates: Sequence[Update], boot: str) -> Fit:
+def fit_of(origin: Origin, lease: bytes, roots: Roots, updates: Sequence[Update]) -> Fit:
     """Compare ``/data`` with the confirmed roots and the latest updates."""
-    if (
-        origin.boot not in ("", boot)
-        or roots.state not in origin.states
-        or is_replaced(origin, lease, updates)
-    ):
+    if roots.state not in origin.states or is_replaced(origin, lease, updates):
         return Fit.FOREIGN
     return Fit.CURRENT if origin.update == roots.update else Fit.OUTDATED
 

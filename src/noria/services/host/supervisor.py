@@ -274,7 +274,6 @@ class Supervisor:
         installation = self.readiness.installation
         assert machine is not None
         assert installation is not None
-        await self.data.note_open()
         async with self._starting:
             if not (self.readiness.is_current and self._may_run()) or loop_time() < self._halted_until:
                 return
@@ -399,7 +398,6 @@ class Supervisor:
             await self.commands.close()
             if self.data.origin and self.seat.leads and self.replica.may_serve:
                 await self._take_last_copy()
-            await self.data.sync()
         finally:
             await self._tasks.stop()
             await self.commands.close()

@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -60,13 +59,13 @@ class WorkingData:
         replica = self._replica
         if self.origin is None:
             return None
-        return fit_of(self.origin, replica.record.term.lease, replica.roots, replica.versions, _boot())
+        return fit_of(self.origin, replica.record.term.lease, replica.roots, replica.versions)
 
     async def lay_out(self) -> None:
         """Replace the folder with the confirmed version and state. It must hold nothing newer."""
         replica = self._replica
         roots = replica.roots
-        origin = Origin(replica.record.term.lease, roots.update, (roots.state,), _boot())
+        origin = Origin(replica.record.term.lease, roots.update, (roots.state,))
         position = await replica.content.load(roots)
         await self._remove()
         self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -89,8 +88,9 @@ class WorkingData:
             await asyncio.to_thread(self._store.save, dict(chunks[at : at + CHUNKS_PER_SAVE]))
 
     async def note_proposed(self, state: Hash32) -> None:
-        """Record that a copy may become the confirmed state."""
+        """Record that a copy may become the confirmed state. No power loss then leaves an older folder."""
         assert self.origin is not None
+        await _to_its_end(lambda: sync_data(self.path))
         first, *pending = self.origin.states
         if state not in self.origin.states:
             await self._record(replace(self.origin, states=(first, *pending[1 - PENDING_MAX :], state)))
@@ -100,19 +100,6 @@ class WorkingData:
         assert self.origin is not None
         if self.origin.states != (state,):
             await self._record(replace(self.origin, states=(state,)))
-
-    async def note_open(self) -> None:
-        """Record that processes may write to the folder."""
-        if self.origin is not None and self.origin.boot != _boot():
-            async with self.lock:
-                await self._record(replace(self.origin, boot=_boot()))
-
-    async def sync(self) -> None:
-        """Let the folder, in which no process may run, count after the machine's next start too."""
-        async with self.lock:
-            if self.origin is not None and self.origin.boot == _boot():
-                await _to_its_end(lambda: sync_data(self.path))
-                await self._record(replace(self.origin, boot=""))
 
     async def set_aside(self) -> None:
         """Remove the folder. Keep it for a week if it has anything that the service's history lacks."""
@@ -139,7 +126,7 @@ class WorkingData:
                 await self._keep(origin, left)
                 await asyncio.to_thread(self._store.save, {}, {LEFT: encode(left)})
                 self._left = left
-                self._log.remark("this host has set its newer data aside: `noria app backup --from` gets it")
+                self._log.remark("this host has set its newer data aside: `noria app backup --from-host` gets it")
         await self._remove()
 
     async def tidy(self) -> None:
@@ -189,11 +176,3 @@ async def _to_its_end(work: Callable[[], _T]) -> _T:
         return await asyncio.shield(task)
     finally:
         await asyncio.gather(task, return_exceptions=True)
-
-
-@cache
-def _boot() -> str:
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    except OSError:
-        return ""
