@@ -14,7 +14,10 @@ from tests.lab.machines import Machine
 from tests.native.jails import require_jail
 
 FOLLOWED_TO_THE_END = ("README.md", "docs/guide/getting-started.md")
-CANNOT_RUN = {"examples/torch/README.md": "each miner installs PyTorch from an index"}
+CANNOT_RUN = {
+    "examples/dashboard/README.md": "each host installs Streamlit from an index",
+    "examples/torch/README.md": "each miner installs PyTorch from an index",
+}
 """Pages that no test can follow, each with the reason."""
 RUN_ELSEWHERE = {
     "examples/blender/README.md": "tests/cli/native/test_native_jobs.py",

@@ -87,6 +87,16 @@ CATALOGUE: Final = {
             'noria deploy app.py --name notes --budget "50 NOR" --use "3 NOR/day"',
         ),
     ),
+    "dashboard": Example(
+        "Keep a Streamlit dashboard of a job's results running on the members' machines.",
+        (
+            "pip install streamlit",
+            NATIVE,
+            "python simulate.py",
+            'noria deploy --native --name dash --budget "2000 NOR" -- streamlit run app.py',
+            "noria app open dash",
+        ),
+    ),
     "inference": Example("Chat with a language model, and catch a miner that cheats.", ("cat README.md",)),
     "oracle": Example("Bring data to contracts. Has the interfaces for Solidity.", ("cat README.md",)),
     "insurer": Example("Ask a website and a model from a child chain, and pay a token.", ("cat README.md",)),

@@ -12,6 +12,8 @@ from noria.native.calls import CORES_MAX, MEMORY_BYTES_MIN, Argument, Requiremen
 from noria.work.files.manifest import Folder
 
 SERVICE: Final = "noria/service.json"
+SENT_PACKAGES: Final = ".packages"
+"""The folder of ``/data`` with the packages that travel as source. It is on Python's path."""
 SCHEDULES_MAX: Final = 8
 EVERY_SECONDS_MIN: Final = 10
 

@@ -9,18 +9,21 @@ from typing import Annotated
 import typer
 
 from noria.cli.app.descriptions import dates, money_fields, paid_for
+from noria.cli.app.native import NativeOptions, TwoWordEvery
 from noria.cli.app.options import ForceOption, NameArgument, valid_name
-from noria.cli.app.run import EntryOption, EnvFileOption, TargetArgument
+from noria.cli.app.run import EntryOption, EnvFileOption
 from noria.cli.run.display import show_log
 from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import Output, interruptible, note
 from noria.hosting.client.backups import Backup
-from noria.hosting.client.hosted_app import HostedApp, Installed
+from noria.hosting.client.hosted_app import Installed
 from noria.hosting.client.local_names import browser_advice
 from noria.hosting.client.packing import pack
 from noria.hosting.client.terms import Terms
+from noria.services.client.hosted_service import LOSS, HostedService, Serving, by_kind, open_hosted
+from noria.services.client.packing import PackedService, pack_service
 
 app = typer.Typer()
 NowOption = Annotated[
@@ -42,9 +45,9 @@ class TermsOptions:
     use: Annotated[
         str | None,
         typer.Option(
-            help="The most that visitors may cost a day.",
+            help="The most that visitors, or a service's CPU time, may cost a day.",
             metavar="AMOUNT",
-            show_default="as much as the rent",
+            show_default="as much as the rent; 20 NOR for a service",
         ),
     ] = None
     price: Annotated[
@@ -65,16 +68,26 @@ class TermsOptions:
         'noria deploy app.py --name notes --budget "50 NOR" --use "3 NOR/day"',
         "noria deploy app.py --name notes --env-file .env",
         'noria deploy public --name homepage --budget "30 NOR"',
+        'noria deploy --native --name dash --budget "2000 NOR" -- streamlit run app.py',
+        'noria deploy --native --name api --every 1h "python refresh.py" -- uvicorn main:app',
     ],
+    cls=TwoWordEvery,
 )
 async def deploy(
     *,
-    target: TargetArgument,
+    words: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="PATH",
+            help="A Python script, a folder or a .wasm file. With --native, a command after --.",
+        ),
+    ],
     name: Annotated[str, typer.Option(help="The first part of its address.", callback=valid_name)],
     offer: TermsOptions,
     env_file: EnvFileOption = None,
     entry: EntryOption = "",
     at_once: NowOption = False,
+    service: NativeOptions,
     node: NodeOption = None,
     keys: KeyOptions,
 ) -> Output:
@@ -83,16 +96,17 @@ async def deploy(
     The hosts can read all its files and data. An update keeps the state, and a repeated command pays nothing
     twice. Except on a local network, the first version waits until the draw of the hosts is final.
     """
+    wishes = service.wishes(words, entry)
     with interruptible():
-        packed = pack(target, env_file, entry)
+        packed = pack_service(Path(), wishes, env_file) if wishes else pack(words[0], env_file, entry)
     key = keys.key(create=offer.budget is not None)  # Without a budget, it can only update.
     for line in packed.lines:
         note(line)
-    async with connected(node, pays=True) as access, HostedApp.open(access, key, name, note) as hosted:
-        installed = await hosted.deploy(
-            packed, offer.terms(), show_log, replace_variables=env_file is not None, at_once=at_once
-        )
-    return _describe(installed)
+    async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        choices = {"replace_variables": env_file is not None, "at_once": at_once}
+        if isinstance(packed, PackedService):
+            return _describe(await HostedService(hosted).deploy(packed, offer.terms(), show_log, **choices))
+        return _describe(await hosted.deploy(packed, offer.terms(), show_log, **choices))
 
 
 @command(app, examples=["noria app rollback notes", "noria app rollback notes --to 2"])
@@ -110,11 +124,13 @@ async def rollback(
 ) -> Output:
     """Return to an earlier version, and keep the state.
 
-    The old code gets a new number, so a second rollback undoes the first.
+    The old code gets a new number, so a second rollback undoes the first. A service keeps the stricter
+    of the two versions' visitors.
     """
     key = keys.key()
-    async with connected(node) as access, HostedApp.open(access, key, name, note) as hosted:
-        return _describe(await hosted.rollback(to, show_log))
+    async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        owned = await by_kind(hosted)
+        return _describe(await owned.rollback(to, show_log))
 
 
 @command(app, examples=["noria app restore notes notes.tar"])
@@ -135,21 +151,34 @@ async def restore(
     key = keys.key()
     with interruptible():
         backup = Backup.load(file, key.address)
-    async with connected(node, pays=True) as access, HostedApp.open(access, key, name, note) as hosted:
-        return _describe(await hosted.restore(backup, offer.terms(), show_log, force=force, at_once=at_once))
+    async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        owned = HostedService(hosted) if backup.update.is_native else hosted
+        return _describe(await owned.restore(backup, offer.terms(), show_log, force=force, at_once=at_once))
 
 
-def _describe(installed: Installed) -> Output:
+def _describe(result: Installed | Serving) -> Output:
+    is_native = isinstance(result, Serving)
+    installed = result.installed if isinstance(result, Serving) else result
     if advice := browser_advice(installed.url or ""):
         note(advice)
     record = installed.app
     hosts = "three" if installed.hosts == 3 else "two"
-    summary = f"version {installed.version}, {hosts} hosts, {paid_for(record)}"
+    summary = f"version {installed.version}, {hosts} hosts, {paid_for(record, is_native)}"
     fields = {
-        **money_fields(record),
+        **money_fields(record, is_native),
         "url": installed.url,
         "version": installed.version,
         "uploaded_bytes": installed.uploaded_bytes,
         "hidden": installed.hidden,
     }
-    return Output(f"{installed.url or record.name}   {summary}\n{dates(record)}", fields)
+    if isinstance(result, Installed):
+        return Output(f"{installed.url or record.name}   {summary}\n{dates(record)}", fields)
+    visitors = result.settings.visitors
+    who = {"owner": "Only you", "members": "Members", "public": "Anybody"}[visitors]
+    lines = [
+        f"{installed.url if installed.url and visitors == 'public' else record.name}   {summary}",
+        f"{who} can visit it: `noria app open {record.name}`",
+        dates(record, is_native),
+        LOSS,
+    ]
+    return Output("\n".join(lines), fields | {"native": True, "visitors": visitors})

@@ -8,6 +8,7 @@ from typing import TextIO
 from noria.hosting.hub.views import App
 from noria.primitives.amounts import short_amount
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time
+from noria.services.client.terms import honest_use
 from noria.work.results.decode import printable
 
 
@@ -17,17 +18,17 @@ def show_bytes(data: bytes, stream: TextIO) -> None:
     stream.flush()
 
 
-def paid_for(app: App) -> str:
+def paid_for(app: App, is_native: bool = False) -> str:
     """Say how long the escrow lasts."""
     now = int(time.time())
-    seconds = app.dates(now)[0] - now
+    seconds = _dates(app, is_native, now)[0] - now
     span = f"{seconds // DAY_SECONDS} days" if seconds >= 2 * DAY_SECONDS else format_duration(seconds)
-    return "frozen" if app.is_frozen else f"paid for at least {span}"
+    return "frozen" if app.is_frozen else f"paid for at least {span}" + " with honest hosts" * is_native
 
 
-def dates(app: App) -> str:
+def dates(app: App, is_native: bool = False) -> str:
     """Name the escrow, and the earliest dates of freezing and of deletion."""
-    freezes, deleted = map(format_time, app.dates(int(time.time())))
+    freezes, deleted = map(format_time, _dates(app, is_native, int(time.time())))
     first = "It is frozen" if app.is_frozen else f"It can freeze from {freezes}"
     return (
         f"The escrow holds {short_amount(app.escrow)}. {first},\n"
@@ -35,8 +36,14 @@ def dates(app: App) -> str:
     )
 
 
-def money_fields(app: App) -> dict[str, object]:
+def money_fields(app: App, is_native: bool = False) -> dict[str, object]:
     """Return the same for ``--json``."""
-    freezes, deleted = app.dates(int(time.time()))
+    freezes, deleted = _dates(app, is_native, int(time.time()))
     fields = {"escrow_wei": str(app.escrow), "price_wei": str(app.price), "use_wei": str(app.use)}
+    if is_native:
+        fields |= {"use_wei": str(honest_use(app)), "contract_use_wei": str(app.use)}
     return {"name": app.name, **fields, "frozen": app.is_frozen, "freezes": freezes, "deleted": deleted}
+
+
+def _dates(app: App, is_native: bool, now: int) -> tuple[int, int]:
+    return app.dates(now, honest_use(app) if is_native else None)

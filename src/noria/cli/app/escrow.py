@@ -13,10 +13,11 @@ from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.output import Output, note
-from noria.hosting.client.hosted_app import HostedApp
+from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import exact_amount
-from noria.primitives.errors import BadArgument
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.times import format_duration, format_time
+from noria.services.client.hosted_service import HostedService, by_kind, is_service, open_hosted
 
 app = typer.Typer()
 
@@ -35,9 +36,11 @@ async def top_up(
     """
     value = amount_option(amount, "AMOUNT")
     key = keys.key()
-    async with connected(node, pays=True) as access, HostedApp.open(access, key, name, note) as hosted:
+    async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
         record = await hosted.top_up(value)
-    return Output(f"{name} is {paid_for(record)}\n{dates(record)}", money_fields(record))
+        is_native = await is_service(hosted.owner(record))
+    text = f"{name} is {paid_for(record, is_native)}\n{dates(record, is_native)}"
+    return Output(text, money_fields(record, is_native))
 
 
 @command(app, examples=["noria app backup notes notes.tar"])
@@ -45,18 +48,30 @@ async def backup(
     *,
     name: NameArgument,
     file: Annotated[Path, typer.Argument(dir_okay=False, help="The tar file to write or replace.")],
+    source: Annotated[
+        str | None,
+        typer.Option(
+            "--from-host", metavar="HOST", help="Save the data that a service's former host has set aside."
+        ),
+    ] = None,
     node: NodeOption = None,
     keys: KeyOptions,
 ) -> Output:
     """Save the code and the state in a file that only you can read.
 
     It checks every byte against the hosts' signatures. One host is enough, and the application may be frozen.
+    A service takes a fresh copy first.
     """
     if file.suffix != ".tar":
         raise BadArgument(f"{file} must end with .tar, so that it replaces no other kind of file")
+    with bad_argument(ValueError, prefix="--from-host: "):
+        host = None if source is None else parse_address(source)
     key = keys.key()
-    async with connected(node) as access, HostedApp.open(access, key, name, note) as hosted:
-        saved = await hosted.backup(file)
+    async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        if host:
+            saved = await HostedService(hosted).backup_from(host, file)
+        else:
+            saved = await (await by_kind(hosted)).backup(file)
     time = saved.certificate.head.time
     size = saved.state.size
     text = f"{file} holds {name} as of {format_time(time)}, with {size:,} bytes of state"
@@ -79,8 +94,8 @@ async def close(
     It first saves a backup in the current folder, because the hosts delete the state. The name stays yours.
     """
     key = keys.key()
-    async with connected(node, pays=True) as access, HostedApp.open(access, key, name, note) as hosted:
-        closing = await hosted.close(force=force)
+    async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        closing = await (await by_kind(hosted)).close(force=force)
         if closing.seconds_left is not None:
             last = closing.last_block
             when = format_duration(closing.seconds_left)

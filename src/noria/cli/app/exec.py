@@ -18,10 +18,10 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import interruptible, note, warn
 from noria.hosting.client.commands import Command, InvalidCommand, Report
-from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.local_commands import execute_locally
 from noria.hosting.client.packing import pack, read_variables
 from noria.primitives.errors import BadArgument, bad_argument
+from noria.services.client.hosted_service import HostedService, by_kind, open_hosted
 
 PASSED: Final = "DJANGO_SUPERUSER_"
 """Variables with this prefix are meant for a command, wherever it runs."""
@@ -62,6 +62,9 @@ async def exec_command(
 
     It runs once, and changes nothing unless its exit code is 0. Other writes wait meanwhile. A script in the
     current folder is sent along. The hosts can read the command, its input and its output.
+
+    In a native service, any command runs once beside the server, with the deployed files and without input.
+    Its changes stay whatever its exit code, which comes after they are copied.
     """
     if not local and (entry or state):
         raise BadArgument("--entry and --state need --local")
@@ -72,20 +75,45 @@ async def exec_command(
     variables |= {
         key: value for key, value in os.environ.items() if key.startswith(PASSED) or key in (env or ())
     }
-    with bad_argument(InvalidCommand):
-        parsed = Command.parse(words, variables)
     if local:
+        parsed = _parse(words, variables)
         with interruptible():
             packed = pack(name, env_file, entry)
         code = await execute_locally(packed, state or state_folder(packed), parsed, _Terminal())
     else:
         valid_name(name)
         key = keys.key()
-        async with connected(node) as access, HostedApp.open(access, key, name, note) as hosted:
-            code = await hosted.execute(parsed, _Terminal())
+        async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+            if isinstance(owned := await by_kind(hosted), HostedService):
+                raise typer.Exit(await _run_in_service(owned, words, variables))
+            code = await hosted.execute(_parse(words, variables), _Terminal())
     if code:
         note(f"the command has ended with the exit code {code}, so it has changed nothing")
     raise typer.Exit(code)
+
+
+def _parse(words: list[str], variables: dict[str, str]) -> Command:
+    with bad_argument(InvalidCommand):
+        return Command.parse(words, variables)
+
+
+async def _run_in_service(service: HostedService, words: list[str], variables: dict[str, str]) -> int:
+    def show(stream: int, data: bytes) -> None:
+        show_bytes(data, sys.stdout if stream == 1 else sys.stderr)
+
+    settings = [f"{name}={value}" for name, value in variables.items()]
+    line = ["python", *words] if words[0].endswith(".py") else words
+    line = ["env", *settings, *line] if settings or "=" in line[0] else line
+    try:
+        "".join(line).encode()
+    except UnicodeError:
+        raise BadArgument("the command or one of its variables is not UTF-8") from None
+    end = await service.execute(line, show)
+    code = end.exit_code or 0
+    if end.problem:
+        warn(f"the command has ended with the exit code {code}, but {end.problem}")
+    # A script must not take changes for safe that have no copy.
+    return 128 - code if code < 0 else code or int(bool(end.problem))
 
 
 class _Terminal:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 from dataclasses import asdict
@@ -11,6 +12,7 @@ from urllib.parse import quote
 import typer
 
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
+from noria.cli.app.native import service_fields, service_rows
 from noria.cli.app.options import NameArgument
 from noria.cli.shared import render
 from noria.cli.shared.command import command
@@ -18,33 +20,45 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import Output, note, warn
 from noria.cli.shared.render import Column
-from noria.hosting.client.hosted_app import HostedApp
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.wallet import WalletError
 from noria.hosting.client.lease import find_app
+from noria.hosting.client.owner import Owner
 from noria.hosting.client.visiting import (
     AppStatus,
     address_of,
     apps_of,
-    open_gateway,
     open_links,
     read_status,
 )
-from noria.hosting.http_messages import HttpRequest
+from noria.hosting.gateway.sites import Gateway
+from noria.hosting.http_messages import Headers, HttpRequest
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
+from noria.hosting.links import Links
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.times import format_time
+from noria.services.client.fetching import fetch
+from noria.services.client.hosted_service import LOSS, by_kind, is_service, open_hosted
+from noria.services.client.hosts import ServiceHosts
+from noria.services.client.reaching import reaching
+from noria.services.client.terms import honest_use, promise
+from noria.services.messages import service_protocol
 from noria.work.results.decode import printable
 
 app = typer.Typer()
 
 
 @command(app, examples=["noria app status notes"])
-async def status(name: NameArgument, node: NodeOption = None) -> Output:
-    """Show an application's hosts, version, state size and money."""
-    async with connected(node) as access, open_links(access) as links:
+async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> Output:
+    """Show an application's hosts, version, state size and money.
+
+    For a native service, members also see its server and the age of its copy.
+    """
+    async with connected(node) as access, open_links(access, service_protocol(access.genesis_root)) as links:
         record = await find_app(access, name)
         url = await address_of(access, name)
         fields = {
@@ -55,17 +69,20 @@ async def status(name: NameArgument, node: NodeOption = None) -> Output:
         if record.state != State.OPEN:
             return Output(f"{name} is {_standing(record)}", fields)
         found = await read_status(links, record)
+        rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
     if found.working < 3:
         advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
         warn(f"only {found.working} of three hosts work{advice}")
     fields |= {
+        **money_fields(record, found.is_native),
+        "service": service,
         "url": url,
         "version": found.version,
         "versions": found.versions,
         "hosts": {checksum_address(host): asdict(each) for host, each in found.hosts.items()},
         "state_bytes": found.state_bytes,
     }
-    return Output(_describe(record, url, found), fields)
+    return Output(_describe(record, url, found, rows), fields)
 
 
 @command(app, examples=["noria app list"])
@@ -73,10 +90,10 @@ async def list_apps(*, node: NodeOption = None, keys: KeyOptions) -> Output:
     """List your applications and their money."""
     owner = keys.key(create=True).address
     async with connected(node) as access:
-        found = await apps_of(access, owner)
-    cells = [(each.name, short_amount(each.escrow), _standing(each)) for each in found]
+        found = await _with_kinds(access, await apps_of(access, owner))
+    cells = [(each.name, short_amount(each.escrow), _standing(each, is_native)) for each, is_native in found]
     text = render.table([Column(), Column(width=12, right=True), Column()], cells)
-    rows = [{**money_fields(each), "state": each.state.name.lower()} for each in found]
+    rows = [{**money_fields(each, is_native), "state": each.state.name.lower()} for each, is_native in found]
     return Output(text or f"{checksum_address(owner)} has no applications", {"applications": rows})
 
 
@@ -84,8 +101,9 @@ async def list_apps(*, node: NodeOption = None, keys: KeyOptions) -> Output:
 async def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> Output:
     """Show the last lines that the application has logged on its hosts."""
     key = keys.key()
-    async with connected(node) as access, HostedApp.open(access, key, name, note) as hosted:
-        entries = [(time, data.decode(errors="replace")) for time, data in await hosted.logs()]
+    async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        owned = await by_kind(hosted)
+        entries = [(time, data.decode(errors="replace")) for time, data in await owned.logs()]
     lines = [
         f"{format_time(min(time, 1 << 36))} {line}"
         for time, text in entries
@@ -96,6 +114,7 @@ async def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions)
 
 @command(app, examples=["noria app get notes", "noria app get notes /login -i -d 'name=ada&password=secret'"])
 async def get(
+    *,
     name: NameArgument,
     path: Annotated[str, typer.Argument(help="The path and the query.")] = "/",
     data: Annotated[
@@ -112,26 +131,60 @@ async def get(
         bool, typer.Option("--include", "-i", help="Also print the status and the headers.")
     ] = False,
     node: NodeOption = None,
+    keys: KeyOptions,
 ) -> None:
     """Send a request without a gateway, and check the hosts' signatures.
 
+    A native service's answer has no signatures, and your wallet logs in if the service is private.
     The exit code is 1 if the response's status is 400 or more.
     """
     request = _parse_request(name, path, data, method, header)
-    async with connected(node) as access, open_gateway(access) as gateway:
-        response = await gateway.answer(request)
-        head = [b"HTTP/1.1 %d" % response.status, *map(b": ".join, response.headers), b"", b""]
-        show_bytes(b"\n".join(head) * include + response.body, sys.stdout)
-        for fetch in response.rest:
-            show_bytes(await fetch(), sys.stdout)
-    if response.status >= 400:
-        raise OperationError(f"{name} has answered with the status {response.status}")
+
+    def show_piece(piece: bytes) -> None:
+        show_bytes(piece, sys.stdout)
+
+    def show_head(code: int, headers: Headers) -> None:
+        if include:
+            show_piece(b"\n".join([b"HTTP/1.1 %d" % code, *map(b": ".join, headers), b"", b""]))
+
+    async with connected(node) as access, reaching(access) as (hosts, services):
+        if await services.is_native(name):
+            code = await fetch(services, request, keys.key, show_head, show_piece)
+        else:
+            response = await Gateway(hosts).answer(request)
+            code = response.status
+            show_head(code, response.headers)
+            show_piece(response.body)
+            for fetch_piece in response.rest:
+                show_piece(await fetch_piece())
+    if code >= 400:
+        raise OperationError(f"{name} has answered with the status {code}")
 
 
-def _standing(record: App) -> str:
+async def _ask_service(
+    links: Links, record: App, keys: KeyOptions
+) -> tuple[list[tuple[str, str]], dict[str, object] | None]:
+    try:
+        hosts = ServiceHosts(links, keys.key(), record.name)
+    except WalletError as error:
+        return [("server", one_line(f"only members see it: {error}"))], None
+    standing = await hosts.standing(with_former=True)
+    expelled = await hosts.expelled(record)
+    return service_rows(standing, expelled), service_fields(standing, expelled)
+
+
+async def _with_kinds(access: RpcAccess, apps: list[App]) -> list[tuple[App, bool]]:
+    if not any(each.allowed for each in apps):
+        return [(each, False) for each in apps]
+    async with open_links(access) as links:
+        kinds = await asyncio.gather(*(is_service(Owner(links, each)) for each in apps))
+    return list(zip(apps, kinds, strict=True))
+
+
+def _standing(record: App, is_native: bool = False) -> str:
     if record.state == State.CLOSING:
         return f"closed; `noria app close {record.name}` returns the rest of its escrow"
-    return paid_for(record) if record.state == State.OPEN else "closed and refunded"
+    return paid_for(record, is_native) if record.state == State.OPEN else "closed and refunded"
 
 
 def _parse_request(
@@ -156,15 +209,18 @@ def _parse_request(
     return HttpRequest(name, method, target, [*headers.items()], body)
 
 
-def _describe(record: App, url: str | None, found: AppStatus) -> str:
+def _describe(record: App, url: str | None, found: AppStatus, service: list[tuple[str, str]]) -> str:
+    is_native = found.is_native
     version = f"version {found.version}" if found.version else "no version known"
     rows = [("owner", checksum_address(record.owner))]
     for host, each in found.hosts.items():
         rows.append(("host", one_line(f"{checksum_address(host)} {each.role}: {each.problem or 'answers'}")))
     rows += [
+        *service,
         ("versions", ", ".join(map(str, found.versions)) or "none"),
         ("state", "unknown" if found.state_bytes is None else f"{found.state_bytes:,} bytes"),
         ("rent", f"{exact_amount(money.daily_rent(record.price))} a day"),
-        ("use", f"at most {exact_amount(record.use)} a day"),
+        ("use", promise(honest_use(record)) if is_native else f"at most {exact_amount(record.use)} a day"),
     ]
-    return f"{url or record.name}   {version}, {paid_for(record)}\n{render.fields(rows)}\n{dates(record)}"
+    title = f"{url or record.name}   {version}, {paid_for(record, is_native)}"
+    return "\n".join([title, render.fields(rows), dates(record, is_native), *[LOSS] * is_native])

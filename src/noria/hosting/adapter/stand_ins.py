@@ -124,7 +124,10 @@ def _refuse_thread(thread: threading.Thread) -> None:
     function = getattr(thread, "function", None) or getattr(thread, "_target", None) or type(thread)
     work = getattr(function, "__qualname__", thread.name)
     remedy = INSTEAD_OF_THREADS.get(starter.partition(".")[0], "do that work in a request")
-    raise RuntimeError(f"a hosted application has no threads, but {starter} starts one for {work}; {remedy}")
+    raise RuntimeError(
+        f"a sandboxed application has no threads, but {starter} starts one for {work}; {remedy}, "
+        "or in a group use `noria deploy --native`"
+    )
 
 
 def _scrypt(

@@ -24,7 +24,7 @@ from noria.bindings.typed_data import signer_of
 from noria.hosting.client.commands import obeying
 from noria.hosting.heads import Certificate
 from noria.hosting.runner import STATE_BYTES_MAX
-from noria.hosting.version import OWNER, VERSION_BYTES_MAX
+from noria.hosting.version import OWNER, VERSION_BYTES_MAX, Update
 from noria.primitives.disk.files import atomic_file
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
@@ -48,6 +48,11 @@ class Backup:
     version: Folder
     state: Folder
     chunks: Mapping[BlobId, bytes]
+
+    @property
+    def update(self) -> Update:
+        """The order that had installed the version. It tells the kind."""
+        return Update.decode(self.certificate.head.roots.update)
 
     def version_obeying(self, key: PrivateKey) -> tuple[Folder, Mapping[BlobId, bytes]]:
         """Return the version and all chunks, for the application with this `command_key`."""

@@ -25,11 +25,13 @@ from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
 from noria.hosting.links import Links
 from noria.hosting.version import Update
+from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 
@@ -80,17 +82,19 @@ class HostedApp:
 
     def __init__(self, access: RpcAccess, links: Links, key: PrivateKey, name: str, report: Say) -> None:
         self.name = name
-        self._access = access
-        self._links = links
-        self._key = key
-        self._lease = Lease(access, key, name)
-        self._report = report
+        self.access = access
+        self.links = links
+        self.key = key
+        self.lease = Lease(access, key, name)
+        self.report = report
 
     @classmethod
     @asynccontextmanager
-    async def open(cls, access: RpcAccess, key: PrivateKey, name: str, report: Say) -> AsyncIterator[Self]:
-        """Start a peer that can call the hosts, for the time of the block."""
-        async with open_links(access) as links:
+    async def open(
+        cls, access: RpcAccess, key: PrivateKey, name: str, report: Say, *protocols: ProtocolSpec
+    ) -> AsyncIterator[Self]:
+        """Start a peer that can call the hosts, also by further `protocols`, for the time of the block."""
+        async with open_links(access, *protocols) as links:
             yield cls(access, links, key, name, report)
 
     async def deploy(
@@ -111,29 +115,52 @@ class HostedApp:
         at_once
             Do not wait until new hosts are final. A reorganisation can then empty the application.
         """
-        old = await self._lease.find_open()
-        if old and not replace_variables and (names := await self._owner(old).variables()):
+        if old := await self.lease.find_open():
+            await self.check_update(old, is_native=False, replace_variables=replace_variables)
+        owned = packed.obeying(self._command_key())
+        await try_start(owned, show_log)
+        if not old:
+            await self.lease.await_enrolment()
+            await self._open_lease(terms)
+        else:
+            self.keep_terms(terms)
+        await self.await_final_draw(at_once)
+        return await self.install(owned.version, owned.chunks, owned.settings.kind == "static", show_log)
+
+    async def check_update(self, old: App, *, is_native: bool, replace_variables: bool = True) -> Survey:
+        """Raise `BadArgument` if a new version would change the kind, or lose the variables by mistake."""
+        owner = self.owner(old)
+        survey = await owner.survey()
+        if survey.update and survey.is_native != is_native:
+            kind = "a native service" if survey.is_native else "a sandboxed application"
+            flag = "pass --native and its command" if survey.is_native else "leave out --native"
+            raise BadArgument(
+                f"{self.name} is {kind}, and stays one while it is open. To update it, {flag}. "
+                f"For the other kind, choose another name, or first run `noria app close {self.name}`"
+            )
+        if not replace_variables and (names := await owner.variables(survey)):
             raise BadArgument(
                 f"{self.name} would lose its variables {', '.join(names)}: pass --env-file again, or an "
                 "empty file to remove them"
             )
-        owned = packed.obeying(self._command_key())
-        await try_start(owned, show_log)
-        if not old:
-            await self._lease.await_enrolment()
-            await self._open_lease(terms)
-        elif terms != Terms():
-            self._report(
+        return survey
+
+    def keep_terms(self, terms: Terms) -> None:
+        """Warn if an update names terms."""
+        if terms != Terms():
+            self.report(
                 f"warning: {self.name} is open, so it keeps its budget and terms: "
                 "`noria app top-up` adds money"
             )
-        await self._await_final_draw(at_once)
-        return await self._install(owned.version, owned.chunks, owned.settings.kind == "static", show_log)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Installed:
         """Install the code of version `to` again, or of the previous one if that is None. The state stays."""
-        owner = self._owner(await self._lease.read())
-        survey = await owner.survey()
+        owner = self.owner(await self.lease.read())
+        old = self.earlier_version(owner, await owner.survey(), to)
+        return await self.install(await owner.folder(old.root), {}, old.is_static, show_log)
+
+    def earlier_version(self, owner: Owner, survey: Survey, to: int | None) -> Update:
+        """Choose the version of a `rollback`."""
         if not (current := survey.update):
             raise OperationError(f"{self.name} cannot roll back: {survey.problem}")
         kept = [each for each in owner.versions(survey) if each.root != current.root]
@@ -142,8 +169,8 @@ class HostedApp:
             raise OperationError(
                 f"{self.name} serves version {current.number}; other versions that hosts keep: {numbers}"
             )
-        self._report(f"returning to the code of version {old.number}")
-        return await self._install(await owner.folder(old.root), {}, old.is_static, show_log)
+        self.report(f"returning to the code of version {old.number}")
+        return old
 
     async def restore(
         self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
@@ -152,106 +179,118 @@ class HostedApp:
 
         It first saves the present state in the current folder. With `force`, it continues if that fails.
         """
-        if not (old := await self._lease.find_open()):
+        if not (old := await self.lease.find_open()):
             await self._open_lease(terms)
         else:
-            allowed = terms.allowed() or old.allowed
-            if terms != Terms(miners=terms.miners):
-                self._report(f"warning: {self.name} is open, so it keeps its budget, use and price")
-            await self._lease.quote(old.price, allowed)
-            # Blank hosts are those of a restore that was interrupted.
-            if not (await self._save_first(force)).is_blank or allowed != old.allowed:
-                await self._lease.reset(old, allowed)
-            self._report("waiting for the new hosts, who begin when their draw is final")
-        await self._await_final_draw(at_once)
-        is_static = Update.decode(backup.certificate.head.roots.update).is_static
+            await self.check_update(old, is_native=False)
+            await self.redraw(old, terms, terms.allowed() or old.allowed, force=force)
+        await self.await_final_draw(at_once)
         # The backup may be of another application, or from another chain.
         version, chunks = backup.version_obeying(self._command_key())
-        return await self._install(version, chunks, is_static, show_log, backup.state)
+        return await self.install(version, chunks, backup.update.is_static, show_log, backup.state)
+
+    async def redraw(self, old: App, terms: Terms, allowed: list[Address], *, force: bool) -> None:
+        """Save the present state as `restore` does, and draw empty hosts from `allowed`."""
+        if terms != Terms(miners=terms.miners):
+            self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
+        await self.lease.quote(old.price, allowed)
+        # Blank hosts are those of a restore that was interrupted.
+        if not (await self._save_first(force)).is_blank or allowed != old.allowed:
+            await self.lease.reset(old, allowed)
+        self.report("waiting for the new hosts, who begin when their draw is final")
 
     async def top_up(self, amount: int) -> App:
         """Add wei to the escrow. The application may be anybody's."""
-        return await self._lease.top_up(amount)
+        return await self.lease.top_up(amount)
 
     async def backup(self, file: Path) -> Backup:
         """Save the code and the state in a file that only this user can read."""
-        owner = self._owner(await self._lease.read())
+        owner = self.owner(await self.lease.read())
         survey = await owner.survey()
         saved = await owner.backup(survey)
         if len(survey.answers) == 1:
-            self._report(
+            self.report(
                 "warning: only one host answers: if the other two had continued without it, "
                 "their writes are missing"
             )
         with writing(file):
-            saved.save(file, self._key)
+            saved.save(file, self.key)
         return saved
 
     async def close(self, *, force: bool = False) -> Closing:
         """Save a backup as `restore` does, and end the application. Call `refund` afterwards."""
-        is_open = (await self._lease.read()).state == State.OPEN
+        is_open = (await self.lease.read()).state == State.OPEN
         saved = await self._save_first(force) if is_open else None
-        record = await self._lease.close()
+        record = await self.lease.close()
         if saved:  # Visitors could still write until the transaction.
             await self._save_first(True, saved)
-        facts = self._access.facts
+        facts = self.access.facts
         last = record.closing_block + facts.number("close_blocks")
-        blocks = last + 1 - (await self._access.head()).number
+        blocks = last + 1 - (await self.access.head()).number
         return Closing(last, blocks * block_seconds(facts.parameters) if blocks > 0 else None)
 
     async def refund(self, closing: Closing) -> int:
         """Wait for the refund, and take it. Return its wei, or 0 if somebody has sent it already."""
-        return await self._lease.refund(closing.last_block)
+        return await self.lease.refund(closing.last_block)
 
     async def logs(self) -> list[tuple[int, bytes]]:
         """Return the hosts' last log entries with their Unix times. Both are untrusted."""
-        record = await self._lease.read()
-        entries, faults = await self._owner(record).logs()
+        record = await self.lease.read()
+        entries, faults = await self.owner(record).logs()
         if len(faults) == len(record.hosts):
             raise OperationError(f"no host gives its log: see `noria app status {self.name}`")
         for host, fault in faults.items():
-            self._report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
+            self.report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
         return entries
 
     async def execute(self, command: Command, terminal: Terminal) -> int:
         """Run a command on the hosted state, and return its exit code."""
-        return await self._owner(await self._lease.read()).execute(command, terminal)
+        return await self.owner(await self.lease.read()).execute(command, terminal)
 
-    def _owner(self, app: App) -> Owner:
-        return Owner(self._links, app, self._key)
+    def owner(self, app: App) -> Owner:
+        """Return a caller of the application's hosts."""
+        return Owner(self.links, app, self.key)
 
     def _command_key(self) -> PrivateKey:
-        return command_key(self._key, self._access.genesis_root, self.name)
+        return command_key(self.key, self.access.genesis_root, self.name)
 
     async def _open_lease(self, terms: Terms) -> None:
-        budget, price, use, allowed = await terms.check(self._lease)
+        budget, price, use, allowed = await terms.check(self.lease)
         rent = exact_amount(money.daily_rent(price))
-        self._report(
+        self.report(
             f"locking {exact_amount(budget)}: a day costs {rent} of rent, "
             f"and at most {exact_amount(use)} of use"
         )
-        if await self._lease.open(budget, price, use, allowed):
-            await replace_dead_hosts(self._lease, self._links, self._report)
+        await self.lock(budget, price, use, allowed)
 
-    async def _await_final_draw(self, at_once: bool) -> None:
-        if not at_once and not await is_local(self._access):
+    async def lock(self, budget: int, price: int, use: int, allowed: list[Address]) -> None:
+        """Open the application with checked terms, and draw hosts that answer."""
+        if await self.lease.open(budget, price, use, allowed):
+            await replace_dead_hosts(self.lease, self.links, self.report)
+
+    async def await_final_draw(self, at_once: bool) -> None:
+        """Wait until a first version is safe from reorganisations. See `deploy` for `at_once`."""
+        if not at_once and not await is_local(self.access):
             await await_final_draw(
-                self._lease, self._links, self._access, self._access.facts.epoch_seconds, self._report
+                self.lease, self.links, self.access, self.access.facts.epoch_seconds, self.report
             )
 
-    async def _install(
+    async def install(
         self,
         version: Folder,
         chunks: Mapping[BlobId, bytes],
         is_static: bool,
         show_log: ShowLog,
         state: Folder | None = None,
+        *,
+        is_native: bool = False,
     ) -> Installed:
-        owner = self._owner(await self._lease.with_hosts())
-        seconds = INSTALL_SECONDS + FINALITY_EPOCHS * self._access.facts.epoch_seconds
+        """Upload a version, and wait until the hosts have confirmed it."""
+        owner = self.owner(await self.lease.with_hosts())
+        seconds = INSTALL_SECONDS + FINALITY_EPOCHS * self.access.facts.epoch_seconds
         try:
             confirmed = await owner.install(
-                version, chunks, is_static=is_static, seconds=seconds, state=state
+                version, chunks, is_static=is_static, seconds=seconds, state=state, is_native=is_native
             )
         except StartFailed as log:
             show_log(str(log).encode())
@@ -267,35 +306,39 @@ class HostedApp:
                 f"`noria app close {self.name} --force` and deploy"
             ) from None
         if (update := Update.decode(confirmed.head.roots.update)).root != version.id:
-            self._report("the hosts serve these files already")
+            self.report("the hosts serve these files already")
         if hidden := await owner.hidden(version, confirmed):
-            self._report(
+            self.report(
                 f"warning: the application has changed these files, so its state hides yours: "
                 f"{', '.join(hidden)}"
             )
-        record = await self._lease.read()
+        record = await self.lease.read()
         hosts = len(confirmed.head.members)
-        if not (url := await address_of(self._access, record.name)):
-            self._report(
+        url = await address_of(self.access, record.name)
+        if not url and not is_native:
+            self.report(
                 "this node has no gateway: start one with `noria node --gateway 8088`, or use `noria app get`"
             )
         return Installed(record, update.number, hosts, url, owner.uploaded, hidden)
 
+    def save_here(self, backup: Backup) -> Path:
+        """Save a backup under a new name in the current folder."""
+        date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+        with writing(path := Path(f"{self.name}-{date}-{backup.state.id.hex()[:8]}.tar")):
+            backup.save(path, self.key)
+        return path
+
     async def _save_first(self, force: bool, saved: Survey | None = None) -> Survey:
         """Save a backup in the current folder before the state is destroyed, unless it is `saved`."""
-        owner = self._owner(await self._lease.read())
+        owner = self.owner(await self.lease.read())
         survey = await owner.survey()
         if not survey.is_blank and not (saved and survey.roots in (None, saved.roots)):
             try:
-                backup = await owner.backup(survey)
-                date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-                with writing(path := Path(f"{self.name}-{date}-{backup.state.id.hex()[:8]}.tar")):
-                    backup.save(path, self._key)
-                self._report(f"saved a backup in {path}")
+                self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
             except (HostsFailed, HttpError, OperationError) as error:
                 if not force:
                     raise OperationError(
                         f"{error}; nothing has changed, and --force gives up the state"
                     ) from None
-                self._report(f"warning: no backup: {error}")
+                self.report(f"warning: no backup: {error}")
         return survey

@@ -26,19 +26,23 @@ from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
-from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Settings, Update
+from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Read, Settings, Update
 from noria.network.errors import TransportError
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import Folder
-from noria.work.units.ids import BlobId
+from noria.work.units.ids import BlobId, blob_id
 
 ANSWER_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.5
 LOG_PAGES_MAX: Final = 50
 _SEALED: Final = re.compile(rb"\n%b.*\n" % re.escape(MARK))
 _FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
+_FINAL_REFUSALS: Final = {
+    403: "the leading host runs no native code for this account: it needs --native, and you must be a member",
+    429: "the updates have used more than --use allows: try again later",
+}
 _T = TypeVar("_T")
 
 
@@ -63,6 +67,11 @@ class Survey:
     def is_blank(self) -> bool:
         """Whether no host can hold a version or a state."""
         return not self.faults and self.update is None
+
+    @property
+    def is_native(self) -> bool:
+        """Whether the application is known to be a native service."""
+        return self.update is not None and self.update.is_native
 
     @property
     def roots(self) -> Roots | None:
@@ -91,7 +100,7 @@ class Owner:
 
     async def survey(self) -> Survey:
         """Ask every host for its status."""
-        answers, faults = await self._ask_all(messages.GetStatus(), Status)
+        answers, faults = await self.ask_all(messages.GetStatus(), Status)
         heads = [found for each in answers.values() if (found := self._checked(each.confirmed))]
         newest = max(heads, key=lambda each: each.head.counter, default=None)
         return Survey(answers, faults, newest, self._signed(newest.head.roots.update) if newest else None)
@@ -105,13 +114,31 @@ class Owner:
         """Download a manifest."""
         return Folder.parse((await self._download([BlobId(root)]))[BlobId(root)])
 
-    async def variables(self) -> list[str]:
+    async def variables(self, survey: Survey) -> list[str]:
         """Return the names of the running version's variables."""
-        if not (update := (await self.survey()).update):
+        if not (update := survey.update):
             return []
         version = await self.folder(update.root)
-        ids = [chunk for entry in version.entries if entry.path == SETTINGS for chunk in entry.chunks]
-        return list(Settings.of(version, (await self._download(ids)).__getitem__).variables)
+        return list(Settings.of(version, await self.reader(version, SETTINGS)).variables)
+
+    async def reader(self, version: Folder, path: str) -> Read:
+        """Download one file of a version, and return a function that gives its chunks."""
+        ids = [chunk for entry in version.entries if entry.path == path for chunk in entry.chunks]
+        return (await self._download(ids)).__getitem__
+
+    async def chunks_of(self, host: Address, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
+        """Download chunks that only one miner has. It need not be seated any more."""
+        found: dict[BlobId, bytes] = {}
+        while len(found) < len(ids):
+            asked = tuple(ids[len(found) : len(found) + CHUNKS_MAX])
+            try:
+                answer = await self._ask(host, messages.GetChunks(asked), messages.Chunks, CALL_SECONDS)
+            except _FAULTS as error:
+                raise HostsFailed(f"the host gives no files: {str(error) or 'it does not answer'}") from None
+            if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
+                raise HostsFailed("the host has sent a wrong file")
+            found.update(zip(asked, answer.chunks, strict=False))
+        return found
 
     async def install(
         self,
@@ -121,6 +148,7 @@ class Owner:
         is_static: bool,
         seconds: float,
         state: Folder | None = None,
+        is_native: bool = False,
     ) -> Certificate:
         """Make the hosts serve a version, unless they serve equal files. Return a head that shows it.
 
@@ -152,17 +180,17 @@ class Owner:
                 began = time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
                 deadline += 0 if order else time.monotonic() - began
-                order = Update(number + 1, version.id, state.id if state else None, is_static).signed(
-                    self.app.lease, self._key
-                )
+                order = Update(
+                    number + 1, version.id, state.id if state else None, is_static, is_native=is_native
+                ).signed(self.app.lease, self._key)
                 try:
                     body = messages.Install(order.encode())
                     answer = await self._ask(hosts[turn % len(hosts)], body, messages.Response, CALL_SECONDS)
                     problem = answer.data[:300].decode(errors="replace") or "they follow an earlier draw"
                     if (found := self._checked(answer.confirmed)) and found.head.refusal:
                         problem = f"the leader has refused it with the status {found.head.refusal}"
-                        if found.head.refusal == 429:
-                            raise HostsFailed("the updates have used more than --use allows: try again later")
+                        if found.head.refusal in _FINAL_REFUSALS:
+                            raise HostsFailed(_FINAL_REFUSALS[found.head.refusal])
                     elif found:
                         if (now := self._signed(found.head.roots.update)) == order:
                             return found
@@ -195,7 +223,7 @@ class Owner:
 
     async def logs(self) -> tuple[list[tuple[int, bytes]], dict[Address, str]]:
         """Return the last entries of all hosts by time, and the hosts' faults. A write appears once."""
-        answers, faults = await self._ask_all(messages.GetLogs(), messages.Logs)
+        answers, faults = await self.ask_all(messages.GetLogs(), messages.Logs)
         entries = Counter[tuple[int, bytes]]()
         for each in answers.values():
             entries |= Counter((at, _SEALED.sub(b"", text)) for _, at, text in each.entries)
@@ -226,7 +254,7 @@ class Owner:
 
     async def mark_log(self) -> None:
         """Note where the hosts' logs end."""
-        answers, _ = await self._ask_all(messages.GetLogs(), messages.Logs)
+        answers, _ = await self.ask_all(messages.GetLogs(), messages.Logs)
         self._log_ends = {host: each.entries[-1][0] for host, each in answers.items() if each.entries}
 
     async def logged(self, start: bytes) -> bytes | None:
@@ -268,9 +296,10 @@ class Owner:
                 await self._links.call(host, Call(self.app.name, body, self._caller)), kind
             )
 
-    async def _ask_all(
+    async def ask_all(
         self, body: messages.Body, kind: type[_T]
     ) -> tuple[dict[Address, _T], dict[Address, str]]:
+        """Return the hosts' answers, and the faults of those that give none."""
         answers = {}
         faults = {}
 

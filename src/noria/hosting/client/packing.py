@@ -84,12 +84,8 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         raise CannotHost(f"{path} is no application; name a Python script, a folder or a .wasm file")
     variables = read_variables(env_file) if env_file else {}
     own, left_out = _own_files(path)
-    lines = [f"files: {_some(sorted(own, key=lambda name: (name.count('/'), name)))}"]
-    lines += [f"left out: {_some(left_out)}"] * bool(left_out)
-    if variables:
-        lines.append(f"variables, which the hosts can read: {_some(list(variables))}")
-    elif ".env" in left_out:
-        lines.append("the application gets no variables; pass --env-file .env if it needs those")
+    own = {name: _without_wal(data) for name, data in own.items()}
+    lines = about_files(own, left_out, variables)
     files = {layout.FILES + name: data for name, data in own.items()}
     if path.is_file() and path.suffix == ".wasm":
         settings = Settings("wasi", "", variables)
@@ -111,15 +107,41 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         _check_site(path, own, variables)
         settings = Settings("static")
         lines += _about_routes(own)
-    files[layout.SETTINGS] = msgspec.json.encode(settings)
-    if len(files[layout.SETTINGS]) > layout.SETTINGS_BYTES_MAX:
-        raise CannotHost(
-            f"the variables may have {layout.SETTINGS_BYTES_MAX >> 10} KiB; put large data in files"
-        )
+    files[layout.SETTINGS] = encode_settings(settings)
     if settings.kind == "python":
         # It tells the adapter an update from a repeated start-up.
         hashes = (name.encode(errors="replace") + blob_id(files[name]) for name in sorted(files))
         files["noria/digest"] = blob_id(b"".join(hashes)).hex().encode()
+    version, chunks = chunked(files)
+    kind = {"python": f"the Python application {entry}", "wasi": "a WASI program", "static": "a static site"}
+    return Packed(
+        path, version, settings, chunks, [f"{kind[settings.kind]}, {version.size / 2**20:.1f} MiB", *lines]
+    )
+
+
+def about_files(own: dict[str, bytes], left_out: list[str], variables: dict[str, str]) -> list[str]:
+    """Tell the owner which of its files and variables the hosts get."""
+    lines = [f"files: {_some(sorted(own, key=lambda name: (name.count('/'), name)))}"]
+    lines += [f"left out: {_some(left_out)}"] * bool(left_out)
+    if variables:
+        lines.append(f"variables, which the hosts can read: {_some(list(variables))}")
+    elif ".env" in left_out:
+        lines.append("the application gets no variables; pass --env-file .env if it needs those")
+    return lines
+
+
+def encode_settings(settings: Settings) -> bytes:
+    """Return a version's settings file, or raise `CannotHost`."""
+    data = msgspec.json.encode(settings)
+    if len(data) > layout.SETTINGS_BYTES_MAX:
+        raise CannotHost(
+            f"the variables may have {layout.SETTINGS_BYTES_MAX >> 10} KiB; put large data in files"
+        )
+    return data
+
+
+def chunked(files: dict[str, bytes]) -> tuple[Folder, dict[BlobId, bytes]]:
+    """Return the version with these files and its chunks, or raise `CannotHost`."""
     _check_size({name: len(data) for name, data in files.items()})
     chunks: dict[BlobId, bytes] = {}
     entries = []
@@ -128,13 +150,9 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
         entries.append(Entry(name, len(data), tuple(map(blob_id, pieces))))
         chunks.update(zip(entries[-1].chunks, pieces, strict=True))
     try:
-        version = Folder(entries, CHUNK_BYTES, secrets.token_bytes(32))
+        return Folder(entries, CHUNK_BYTES, secrets.token_bytes(32)), chunks
     except InvalidFolder as error:
         raise CannotHost(str(error)) from None
-    kind = {"python": f"the Python application {entry}", "wasi": "a WASI program", "static": "a static site"}
-    return Packed(
-        path, version, settings, chunks, [f"{kind[settings.kind]}, {version.size / 2**20:.1f} MiB", *lines]
-    )
 
 
 def read_variables(path: Path) -> dict[str, str]:
@@ -158,13 +176,24 @@ def read_variables(path: Path) -> dict[str, str]:
     return variables
 
 
+def read_folder(path: Path, top: str = "") -> tuple[dict[str, bytes], list[str]]:
+    """Return a folder's files by their paths below `top`, and the names of what stays here."""
+    if Path.home().resolve().is_relative_to(path.resolve()):
+        raise CannotHost(f"{path} is or holds your home folder; give the application a folder of its own")
+    return _read(path, "", top)
+
+
+def _without_wal(data: bytes) -> bytes:
+    """Switch off a database's write-ahead log, which the sandbox lacks and `scan` has found empty."""
+    is_wal = data.startswith(SQLITE) and data[18:20] == b"\2\2"
+    return data[:18] + b"\1\1" + data[20:] if is_wal else data
+
+
 def _own_files(path: Path) -> tuple[dict[str, bytes], list[str]]:
     """Return the files by their paths below ``app/``, and the names of what stays here."""
     real = path.resolve()
     if path.is_dir():
-        if Path.home().resolve().is_relative_to(real):
-            raise CannotHost(f"{path} is or holds your home folder; give the application a folder of its own")
-        return _read(path, "", real.name if (real / "__init__.py").exists() else "")
+        return read_folder(path, real.name if (real / "__init__.py").exists() else "")
     own, waiting, beside = dict[str, bytes](), [path.name], set(os.listdir(path.parent))  # noqa: PTH208
     waiting += BESIDE_SCRIPT * (path.suffix == ".py")
     while waiting:
@@ -198,9 +227,7 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
             refuse_keys(f"{path}{name}", data)
             if "key" in Path(file.real).name.lower() and RAW_KEY.fullmatch(data):
                 raise CannotTravel(f"the path '{path}{name}'", "it holds a key", "", "")
-            # The sandbox's SQLite lacks the write-ahead log, and `scan` has found this one empty.
-            is_wal = data.startswith(SQLITE) and data[18:20] == b"\2\2"
-            files[(top + name).lstrip("/")] = data[:18] + b"\1\1" + data[20:] if is_wal else data
+            files[(top + name).lstrip("/")] = data
     except CannotTravel as error:
         if "a call" in error.reason:
             raise CannotHost(f"{path} has more than {FILES_MAX:,} files; move the unused ones away") from None

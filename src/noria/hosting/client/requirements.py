@@ -34,9 +34,10 @@ WITH_FALLBACK: Final = ("markupsafe", "msgpack", "pyyaml", "simplejson", "sqlalc
 SOURCES: Final = (".c", ".h", ".po", ".pxd", ".pyx")
 TESTS: Final = re.compile(r"(^|/)(tests?/|(tests|test_\w*|conftest)\.py$)")
 NEWEST: Final = {"fastapi": [0, 118], "pydantic": [1, 10]}
+NATIVE: Final = "in a group, use `noria deploy --native -- COMMAND`"
 FASTAPI: Final = (
-    "current FastAPI and Pydantic 2 need the compiled package pydantic-core, which hosts cannot run; "
-    "install the versions that work: pip install fastapi==0.118.3 pydantic==1.10.27"
+    "current FastAPI and Pydantic 2 need the compiled package pydantic-core, which the sandbox cannot run; "
+    f"{NATIVE}, or install the versions that work: pip install fastapi==0.118.3 pydantic==1.10.27"
 )
 
 
@@ -108,9 +109,9 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
         found = _files(tops[name], [str(each.locate_file(""))])
         twins = (re.sub(r"\.[^/]*$", ".py", file) for file in found if file.endswith(COMPILED))
         if name not in WITH_FALLBACK and any(twin not in found and "__mypyc" not in twin for twin in twins):
-            reason = f"{each.name} is a compiled package, which hosts cannot run"
+            reason = f"{each.name} is a compiled package, which the sandbox cannot run; {NATIVE}"
             if name in needed:
-                raise CannotHost(f"{reason}; replace it with a pure Python one in {needed[name]}")
+                raise CannotHost(f"{reason}, or replace it with a pure Python one in {needed[name]}")
             for top in tops[name]:
                 files[f"{top}.py"] = f"raise ModuleNotFoundError({reason!r}, name={top!r})".encode()
             left_out.add(each.name)
@@ -129,7 +130,7 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
         "packages": sent,
         "left out, because they are compiled": left_out,
         "not installed": missing,
-        "warning: the installed versions are sent, and differ from the declared ones": _unmet(
+        "warning: the installed versions are sent, and differ from the declared ones": unmet(
             listed.requirements, {name: installed[name] for name in installed.keys() - provided}
         ),
         "lines that name no package and no readable file": set(listed.unread),
@@ -139,17 +140,17 @@ def requirements(folder: Path, own: Mapping[str, bytes]) -> tuple[dict[str, byte
     ]
 
 
-def _unmet(listed: list[Requirement], installed: Mapping[str, metadata.Distribution]) -> set[str]:
+def unmet(listed: list[Requirement], installed: Mapping[str, metadata.Distribution]) -> set[str]:
     """Describe the requirements whose installed versions are not the declared ones."""
-    unmet = set()
+    found = set()
     for requirement in listed:
         each = installed.get(normalised(requirement.name))
         if each is None or not applies(requirement, (), [{}]):
             continue
         with suppress(InvalidVersion):
             if not requirement.specifier.contains(Version(each.version), prereleases=True):
-                unmet.add(f"{each.name} {each.version} (not {requirement.specifier})")
-    return unmet
+                found.add(f"{each.name} {each.version} (not {requirement.specifier})")
+    return found
 
 
 def _top_levels(distribution: metadata.Distribution) -> set[str]:

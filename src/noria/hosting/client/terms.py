@@ -50,18 +50,31 @@ class Terms:
 
     async def check(self, lease: Lease) -> tuple[int, int, int, list[Address]]:
         """Return the arguments of `Lease.open`, if it can succeed."""
-        if self.budget is None:
-            raise BadArgument(f'{lease.name} is not open yet: add a budget, such as --budget "50 NOR"')
-        budget = _amount(self.budget, "--budget")
+        budget = self.budget_wei(lease.name, "50 NOR")
         allowed = self.allowed()
-        price = await lease.quote(None if self.price is None else _amount(self.price, "--price"), allowed)
-        use = money.daily_rent(price) if self.use is None else _amount(self.use.removesuffix("/day"), "--use")
+        price = await lease.quote(self.price_wei(), allowed)
+        use = self.use_wei(price, money.daily_rent(price))
+        await lease.check_budget(budget, price, use)
+        return budget, price, use, allowed
+
+    def budget_wei(self, name: str, example: str) -> int:
+        """Return the budget of a new application."""
+        if self.budget is None:
+            raise BadArgument(f'{name} is not open yet: add a budget, such as --budget "{example}"')
+        return _amount(self.budget, "--budget")
+
+    def price_wei(self) -> int | None:
+        """Return the price per fuel, if the owner has named one."""
+        return None if self.price is None else _amount(self.price, "--price")
+
+    def use_wei(self, price: int, default: int) -> int:
+        """Return the daily use."""
+        use = default if self.use is None else _amount(self.use.removesuffix("/day"), "--use")
         if use < (least := money.daily_rent(price) // RENT_PER_USE_MAX):
             raise BadArgument(
                 f'this --use would refuse most visitors: allow "{exact_amount(least)}/day" or more'
             )
-        await lease.check_budget(budget, price, use)
-        return budget, price, use, allowed
+        return use
 
 
 def _amount(text: str, option: str) -> int:

@@ -11,8 +11,6 @@ from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.client.job.setup import requester_transport
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.owner import Owner
-from noria.hosting.gateway.sites import Gateway
-from noria.hosting.hosts import Hosts
 from noria.hosting.hub.views import PAGE, App, read_app, read_name_count, read_named
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
@@ -38,6 +36,7 @@ class AppStatus:
     version: int | None
     versions: list[int]
     state_bytes: int | None
+    is_native: bool = False
 
 
 @asynccontextmanager
@@ -45,17 +44,6 @@ async def open_links(access: RpcAccess, *protocols: ProtocolSpec) -> AsyncIterat
     """Start a peer that can call hosts, also by further `protocols`."""
     async with await requester_transport(access, app_protocol(access.genesis_root), *protocols) as transport:
         yield Links(access, transport)
-
-
-@asynccontextmanager
-async def open_gateway(access: RpcAccess) -> AsyncIterator[Gateway]:
-    """Start a gateway in this process. It checks the hosts' signatures."""
-    async with open_links(access) as links:
-        hosts = Hosts(links)
-        try:
-            yield Gateway(hosts)
-        finally:
-            await hosts.close()
 
 
 async def address_of(access: RpcAccess, name: str) -> str | None:
@@ -91,4 +79,5 @@ async def read_status(links: Links, app: App) -> AppStatus:
         version=survey.update.number if survey.update else None,
         versions=[each.number for each in owner.versions(survey)],
         state_bytes=max((each.state_bytes for each in survey.answers.values()), default=None),
+        is_native=survey.is_native,
     )

@@ -31,11 +31,13 @@ def bucket_level(use: int, spent: int, seconds: int) -> int:
     return min(size, size - spent + size * max(seconds, 0) // DAY)
 
 
-def seconds_left(escrow: int, price: int, use: int) -> tuple[int, int]:
+def seconds_left(escrow: int, price: int, use: int, charged: int | None = None) -> tuple[int, int]:
     """Return the time until an application freezes and until hosts delete it, if it spends all that it may.
 
-    `escrow` must exclude what the hosts have earned but not collected.
+    `escrow` must exclude what the hosts have earned but not collected. `charged` is the part of `use` that
+    the hosts take a day, by default all.
     """
+    charged = use if charged is None else charged
     # Full buckets can pay one day's use at once.
-    running = max(escrow - reserve(price, use) - use, 0) * DAY // (daily_rent(price) + use)
+    running = max(escrow - reserve(price, use) - charged, 0) * DAY // (daily_rent(price) + charged)
     return running, running + min(max(escrow, 0), 7 * daily_rent(price)) * DAY // daily_rent(price)

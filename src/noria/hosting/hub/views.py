@@ -96,12 +96,14 @@ class App:
         seat = next(seat for seat in self.seats if seat.host == host)
         return money.bucket_level(self.use, seat.spent, now - seat.time)
 
-    def dates(self, now: int) -> tuple[int, int]:
-        """Return the earliest times of freezing and of deletion."""
+    def dates(self, now: int, charged: int | None = None) -> tuple[int, int]:
+        """Return the earliest times of freezing and of deletion. See `money.seconds_left` for `charged`."""
+        charged = self.use if charged is None else charged
         # Hosts collect hourly, but wait up to a day while gas is dear.
         seconds = max((now - seat.time for seat in self.seats if seat.time), default=0)
         rent = money.daily_rent(self.price) * min(max(seconds, money.HOUR), money.DAY) // money.DAY
-        freezes, deleted = money.seconds_left(self.escrow - rent - self.use // 24, self.price, self.use)
+        escrow = self.escrow - rent - charged // 24
+        freezes, deleted = money.seconds_left(escrow, self.price, self.use, charged)
         return now + freezes, now + deleted
 
     def payment(self, tenure: Tenure, head_time: int, fuel: int, now: int) -> int:

@@ -13,6 +13,7 @@ from noria.native.jail.process import Resident
 from noria.native.jail.view import VENV, Python, site_folder
 from noria.native.jail.worker import HOME, OWN
 from noria.services.jail import processes, worker
+from noria.services.settings import SENT_PACKAGES
 
 PREFIX_FOLDERS: Final = ("share", "etc", "include")
 """pip puts these beside the packages, but programs such as Jupyter seek them below ``sys.prefix``."""
@@ -36,6 +37,7 @@ def resident(data: Path, python: Python, packages: Sequence[Path]) -> Resident:
     """Return a jail's additions. Every ``python`` that the server starts sees the packages."""
     venv = VENV.removeprefix(f"{OWN}/")
     sites = "".join(f"import site; site.addsitedir({site_folder(n)!r})\n" for n in range(len(packages)))
+    sites += f"/data/{SENT_PACKAGES}\n"
     files = {
         f"{venv}/pyvenv.cfg": b"home = %b\ninclude-system-site-packages = false\n"
         % os.fsencode(python.program.parent),

@@ -1,0 +1,165 @@
+"""The options and texts that the owner's commands have for native services."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from typing import Annotated, Any, Final
+
+import msgspec
+import typer
+from typer.core import TyperCommand
+
+from noria.cli.shared.quantities import parse_memory, parse_seconds
+from noria.native.calls import CORES_MAX
+from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument
+from noria.primitives.text import one_line
+from noria.primitives.times import format_duration, format_time
+from noria.primitives.types import Address
+from noria.services.client.hosts import Standing
+from noria.services.client.packing import Wishes
+from noria.services.settings import VISITORS
+
+PANEL: Final = "Native services"
+EVERY: Final = "--every"
+
+
+class TwoWordEvery(TyperCommand):
+    """Gives ``--every`` two values, which Typer cannot do for an option that may be repeated."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Repeat the option before its second value."""
+        words = []
+        rest = list(args)
+        while rest and rest[0] != "--":
+            words.append(word := rest.pop(0))
+            if word.startswith(f"{EVERY}="):
+                rest.insert(0, word.partition("=")[2])
+                words[-1] = word = EVERY
+            if word == EVERY:
+                if len(rest) < 2 or rest[1].startswith("-"):
+                    raise BadArgument(f'{EVERY} takes a period and a command: {EVERY} 1h "python refresh.py"')
+                words += [rest.pop(0), EVERY, rest.pop(0)]
+        return super().parse_args(ctx, words + rest)
+
+
+@dataclass(frozen=True, slots=True)
+class NativeOptions:
+    """How a native service runs."""
+
+    native: Annotated[
+        bool,
+        typer.Option(
+            "--native",
+            help="Send this folder, and run the command after -- on a member's machine.",
+            rich_help_panel=PANEL,
+        ),
+    ] = False
+    visitors: Annotated[
+        str | None,
+        typer.Option(
+            metavar="|".join(VISITORS),
+            help="Who may visit.",
+            show_default="as before, or members",
+            rich_help_panel=PANEL,
+        ),
+    ] = None
+    port: Annotated[
+        int | None,
+        typer.Option(
+            min=1, max=65_535, help="The server's port, if it opens several.", rich_help_panel=PANEL
+        ),
+    ] = None
+    cores: Annotated[
+        int | None,
+        typer.Option(min=1, max=CORES_MAX, help="Most cores.", show_default="1", rich_help_panel=PANEL),
+    ] = None
+    memory: Annotated[
+        str | None,
+        typer.Option(metavar="SIZE", help="Most memory.", show_default="1GiB", rich_help_panel=PANEL),
+    ] = None
+    packages: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME[==VERSION]",
+            help="A package that Noria does not find itself. May be repeated.",
+            rich_help_panel=PANEL,
+        ),
+    ] = None
+    every: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar='PERIOD "COMMAND"',
+            help="Also run a command regularly, beside the server. May be repeated.",
+            rich_help_panel=PANEL,
+        ),
+    ] = None
+
+    def wishes(self, words: list[str], entry: str) -> Wishes | None:
+        """Return the service that runs `words`, or None if they are the path of a sandboxed application."""
+        if not self.native:
+            if self != NativeOptions():
+                raise BadArgument(
+                    "--visitors, --port, --cores, --memory, --packages and --every need --native"
+                )
+            if len(words) > 1:
+                raise BadArgument("name one script, folder or .wasm file; a command needs --native")
+            return None
+        if entry:
+            raise BadArgument("--entry is for the sandbox: a native service has a command instead")
+        visitors = next((each for each in VISITORS if each == self.visitors), None)
+        if visitors != self.visitors:
+            raise BadArgument(f"--visitors is owner, members or public, not {self.visitors!r:.40}")
+        every = self.every or []
+        periods = [parse_seconds(text, EVERY) for text in every[::2]]
+        return Wishes(
+            words,
+            visitors,
+            self.port or 0,
+            self.cores or 1,
+            parse_memory(self.memory or "1GiB"),
+            self.packages or (),
+            list(zip(periods, every[1::2], strict=True)),
+        )
+
+
+def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str, str]]:
+    """Return the lines of ``noria app status`` about a server and its copies."""
+    name = standing.app.name
+    status = standing.running
+    rows = [("server", standing.problem)]
+    if status and standing.leader:
+        reason = f": {status.reason}" if status.reason else ""
+        ended = "" if status.exit_code is None else f", last with the exit code {status.exit_code}"
+        age = format_duration(time.time() - status.copied_at)
+        rows = [
+            ("server", f"{status.phase} on {checksum_address(standing.leader)}{reason}"),
+            ("restarts", f"{status.restarts}{ended}"),
+            ("copy", f"{age} old" if status.copied_at else "none since this host has started"),
+        ]
+        if status.skipped:
+            rows.append(("not copied", f"{', '.join(status.skipped)} (only plain files and folders are)"))
+    for host, each in sorted(standing.answers.items()):
+        address = checksum_address(host)
+        if host != standing.leader and host in standing.app.hosts and not each.is_ready:
+            rows.append(("not ready", f"{address} cannot take over now: {each.reason or each.phase}"))
+        if each.left_at:
+            since = format_time(min(each.left_at, 1 << 36))
+            save = f"`noria app backup {name} FILE.tar --from-host {address}`"
+            rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
+    for host in expelled:
+        advice = "`noria app backup` and `noria app restore` draw other hosts"
+        rows.append(("expelled", f"{checksum_address(host)} is no member, but has the data: {advice}"))
+    return [(label, one_line(text)) for label, text in rows]
+
+
+def service_fields(standing: Standing, expelled: list[Address]) -> dict[str, object]:
+    """Return the same for ``--json``."""
+    hosts = {checksum_address(host): msgspec.structs.asdict(each) for host, each in standing.answers.items()}
+    return {
+        "running_host": checksum_address(standing.leader) if standing.leader else None,
+        "phase": standing.running.phase if standing.running else None,
+        "hosts": hosts,
+        "expelled": [checksum_address(host) for host in expelled],
+    }

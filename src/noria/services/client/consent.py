@@ -1,0 +1,93 @@
+"""Finds the members that would run a service, before any money is locked."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from noria.bindings.members import read_members
+from noria.hosting.client.first_version import Say
+from noria.hosting.heads import SEATS
+from noria.hosting.hub.calls import ALLOWED_MAX
+from noria.hosting.hub.views import App, read_offers
+from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import Error
+from noria.primitives.types import Address
+from noria.services.client.hosts import ServiceHosts
+from noria.services.messages import AskConsent, Consent
+from noria.services.settings import ServiceSettings
+
+Commands = Sequence[tuple[str, ...]]
+
+
+class NoHosts(Error):
+    """Too few members would run a service. The message gives each one's reason and remedy."""
+
+
+async def consenting(
+    hosts: ServiceHosts,
+    settings: ServiceSettings,
+    foreign: Commands,
+    named: Sequence[Address],
+    seated: Sequence[Address] = (),
+) -> list[Address]:
+    """Return the members that consent, among the `named` if there are any. Raise `NoHosts` below three.
+
+    They must have the programs of the commands `foreign`. The `seated` need no room for another application.
+    """
+    members = await read_members(hosts.access)
+    if members is None:
+        raise NoHosts("this chain has no members, so it runs no native code: leave out --native")
+    offers = await read_offers(hosts.access)
+    reasons = {each: "it is no member's miner" for each in named if each not in members}
+    asked = [each for each in named or members if each not in reasons]
+    refusals, faults = await _ask(hosts, asked, settings, foreign)
+    for each in asked:
+        if each not in offers and each not in seated:
+            reasons[each] = "it offers no hosting now: its owner can start it with --native --hosting"
+    silent = {
+        each: f"{fault}; it needs this release, and --native --hosting" for each, fault in faults.items()
+    }
+    reasons = silent | reasons | refusals
+    found = sorted((each for each in asked if each not in reasons), key=lambda each: offers.get(each, 0))
+    if len(found) < SEATS:
+        rest = _listed(reasons) or "the group has no other miners: `noria network invite` adds one"
+        raise NoHosts(
+            f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
+        )
+    return sorted(found[:ALLOWED_MAX])
+
+
+async def check_seated(
+    hosts: ServiceHosts, app: App, settings: ServiceSettings, foreign: Commands, report: Say
+) -> None:
+    """Raise `NoHosts` if a host of an open service could not run a new version."""
+    refusals, faults = await _ask(hosts, app.hosts, settings, foreign)
+    if refusals:
+        raise NoHosts(
+            f"not all hosts can run this version, so nothing has changed: {_listed(refusals)}. "
+            "`noria app backup` and `noria app restore` draw other hosts"
+        )
+    if faults:
+        report(f"warning: these hosts may be unable to take over: {_listed(faults)}")
+
+
+async def _ask(
+    hosts: ServiceHosts, miners: Sequence[Address], settings: ServiceSettings, foreign: Commands
+) -> tuple[dict[Address, str], dict[Address, str]]:
+    """Return the miners' refusals, and the faults of those that do not answer."""
+    questions = [AskConsent(replace(settings, command=command)) for command in foreign]
+    refusals: dict[Address, str] = {}
+    faults: dict[Address, str] = {}
+    for question in questions or [AskConsent(settings, has_command=True)]:
+        left = [each for each in miners if each not in refusals and each not in faults]
+        answers, failed = await hosts.ask_all(left, question, Consent)
+        refusals |= {each: answer.refusal for each, answer in answers.items() if answer.refusal}
+        faults |= failed
+    return refusals, faults
+
+
+def _listed(reasons: Mapping[Address, str]) -> str:
+    first = sorted(reasons.items())[: 2 * ALLOWED_MAX]
+    return ";\n  ".join(f"{checksum_address(miner)}: {reason:.400}" for miner, reason in first)

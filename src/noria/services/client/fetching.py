@@ -1,0 +1,55 @@
+"""One request to a native service, without a browser."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from noria.hosting.http_messages import Headers, HttpError, HttpRequest
+from noria.primitives.keys import PrivateKey
+from noria.services.gateway.requests import SERVER_SECONDS
+from noria.services.gateway.responses import ResponseReader
+from noria.services.gateway.services import Services
+from noria.services.messages import Opening
+from noria.services.pipe.channel import Channel, ChannelBroken
+from noria.services.tickets import sign_ticket
+
+
+async def fetch(
+    services: Services,
+    request: HttpRequest,
+    key: Callable[[], PrivateKey],
+    on_head: Callable[[int, Headers], None],
+    on_piece: Callable[[bytes], None],
+) -> int:
+    """Pass on a response as it arrives, and return its status. Raise `HttpError`, also if it breaks off.
+
+    It asks for the `key` only if the host demands a login.
+    """
+
+    async def exchange(channel: Channel) -> int:
+        reader = ResponseReader(channel, request.method)
+        try:
+            async with asyncio.timeout(SERVER_SECONDS):
+                with suppress(ChannelBroken):  # Reading gives the reason.
+                    await channel.write(request.encode())
+                head = await reader.head()
+            on_head(head.status, head.allowed())
+            while piece := await asyncio.wait_for(reader.piece(), SERVER_SECONDS):
+                on_piece(piece)
+        except TimeoutError:
+            raise HttpError(504, f"{request.name} has been silent for {SERVER_SECONDS:g} s.") from None
+        channel.end()
+        return head.status
+
+    origin = f"http://{request.name}.localhost"
+    try:
+        return await services.pipes.through(request.name, Opening(origin), exchange)
+    except HttpError as error:
+        # Only the host's refusal is an error with this status, so the server has seen nothing.
+        if error.status != 401:
+            raise
+    ticket = sign_ticket(key(), await services.audience(request.name, origin), time.time())
+    return await services.pipes.through(request.name, Opening(origin, ticket), exchange)

@@ -1,0 +1,318 @@
+"""A service's life as its owner drives it: deploy, roll back, back up, restore and close."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from noria.bindings.members import is_member
+from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.backups import Backup
+from noria.hosting.client.first_version import Say
+from noria.hosting.client.hosted_app import Closing, HostedApp, Installed, ShowLog
+from noria.hosting.client.owner import HostsFailed, Owner
+from noria.hosting.client.terms import Terms
+from noria.hosting.heads import SEATS
+from noria.hosting.hub import money
+from noria.hosting.hub.views import App, State
+from noria.hosting.messages import GetLogs, Logs
+from noria.hosting.version import Update
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.keys import PrivateKey
+from noria.primitives.times import format_duration, format_time
+from noria.primitives.types import Address
+from noria.services.client.consent import Commands, check_seated, consenting
+from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.client.logs import lines_of
+from noria.services.client.packing import PackedService, with_settings
+from noria.services.client.set_aside import fetch_set_aside
+from noria.services.client.starting import await_port
+from noria.services.client.terms import check_terms, promise
+from noria.services.messages import Progress, service_protocol
+from noria.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
+from noria.work.files.manifest import Folder
+from noria.work.units.ids import BlobId
+
+STOP_SECONDS: Final = 600
+FAILURE_LINES: Final = 60
+LOSS: Final = (
+    "If the running machine dies, you lose what was written since the last copy, normally up to a minute, "
+    "even if a visitor saw it saved."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Serving:
+    """A version whose server has opened its port."""
+
+    installed: Installed
+    settings: ServiceSettings
+
+
+@dataclass(frozen=True, slots=True)
+class _Version:
+    folder: Folder
+    chunks: Mapping[BlobId, bytes]
+    settings: ServiceSettings
+
+    def visited_by(self, visitors: Visitors) -> _Version:
+        if visitors == self.settings.visitors:
+            return self
+        settings = replace(self.settings, visitors=visitors)
+        return _Version(*with_settings(self.folder, self.chunks, settings), settings)
+
+
+@asynccontextmanager
+async def open_hosted(access: RpcAccess, key: PrivateKey, name: str, report: Say) -> AsyncIterator[HostedApp]:
+    """Open an application that may be a service."""
+    async with HostedApp.open(access, key, name, report, service_protocol(access.genesis_root)) as hosted:
+        yield hosted
+
+
+async def is_service(owner: Owner) -> bool:
+    """Return whether the hosts show an open application to be a service. Only the owner's signature tells."""
+    return owner.app.state == State.OPEN and bool(owner.app.allowed) and (await owner.survey()).is_native
+
+
+async def by_kind(hosted: HostedApp) -> HostedApp | HostedService:
+    """Return what drives an application of this account."""
+    return HostedService(hosted) if await is_service(hosted.owner(await hosted.lease.read())) else hosted
+
+
+class HostedService:
+    """Does for a native service what the methods of `HostedApp` describe. `hosted` is from `open_hosted`."""
+
+    def __init__(self, hosted: HostedApp) -> None:
+        self.name = hosted.name
+        self._hosted = hosted
+        self._lease = hosted.lease
+        self._report = hosted.report
+        self._hosts = ServiceHosts(hosted.links, hosted.key, hosted.name)
+
+    async def deploy(
+        self,
+        packed: PackedService,
+        terms: Terms,
+        show_log: ShowLog,
+        *,
+        replace_variables: bool = False,
+        at_once: bool = False,
+    ) -> Serving:
+        """Install a version, and wait for its port. If none opens, the previous version returns."""
+        previous = None
+        if old := await self._lease.find_open():
+            survey = await self._hosted.check_update(old, is_native=True, replace_variables=replace_variables)
+            if not old.allowed:
+                raise BadArgument(
+                    f"{self.name} was opened for any miner, and not for members: choose another name, or "
+                    f"first run `noria app close {self.name}`"
+                )
+            previous = await self._version(old, survey.update) if survey.update else None
+        visitors = packed.visitors or (previous.settings.visitors if previous else packed.settings.visitors)
+        if packed.gives_shell and visitors != "owner":
+            raise BadArgument(
+                f"this server gives each visitor a shell, with your files, variables and money, so it cannot "
+                f"be open to {'the public' if visitors == 'public' else visitors}: pass --visitors owner"
+            )
+        new = _Version(packed.version, packed.chunks, packed.settings).visited_by(visitors)
+        if old:
+            self._hosted.keep_terms(terms)
+            await check_seated(self._hosts, old, new.settings, packed.foreign, self._report)
+        else:
+            await self._open(terms, new.settings, packed.foreign)
+        await self._hosted.await_final_draw(at_once)
+        return await self._replace(previous, new, show_log)
+
+    async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
+        """Install an earlier version again, with the stricter of its visitors and the present ones."""
+        owner = self._hosted.owner(app := await self._lease.read())
+        survey = await owner.survey()
+        wanted = await self._version(app, self._hosted.earlier_version(owner, survey, to))
+        assert survey.update
+        present = await self._version(app, survey.update)
+        await check_seated(self._hosts, app, wanted.settings, (), self._report)
+        return await self._replace(present, self._no_wider(wanted, present), show_log)
+
+    async def restore(
+        self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
+    ) -> Serving:
+        """Replace the code and the data with a service's backup, on members that consent."""
+        settings = ServiceSettings.of(backup.version, backup.chunks.__getitem__)
+        version = _Version(backup.version, backup.chunks, settings)
+        if old := await self._lease.find_open():
+            if update := (await self._hosted.check_update(old, is_native=True)).update:
+                version = self._no_wider(version, await self._version(old, update))
+            allowed = await consenting(self._hosts, settings, (), terms.allowed(), old.hosts)
+            await self._lease.quote(old.price, allowed)
+            if update:
+                await self._stop(force)
+            await self._hosted.redraw(old, terms, allowed, force=force)
+        else:
+            await self._open(terms, settings, ())
+        await self._hosted.await_final_draw(at_once)
+        return await self._replace(None, version, show_log, backup.state)
+
+    async def backup(self, file: Path) -> Backup:
+        """Take a fresh copy if the hosts can, and save it."""
+        standing = await self._hosts.standing()
+        if problem := await self._copy(standing, 0):
+            await self._warn_of_age(standing, problem)
+        return await self._hosted.backup(file)
+
+    async def backup_from(self, host: Address, file: Path) -> Backup:
+        """Save the data that a former leader has set aside. `restore` accepts the file."""
+        owner = self._hosted.owner(await self._lease.read())
+        saved = await fetch_set_aside(self._hosts, owner, host, self._report)
+        with writing(file):
+            saved.save(file, self._hosted.key)
+        return saved
+
+    async def close(self, *, force: bool = False) -> Closing:
+        """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
+        await self._stop(force)
+        return await self._hosted.close(force=force)
+
+    async def logs(self) -> list[tuple[int, bytes]]:
+        """Return the last lines of the server and of its hosts, with their Unix times. Both are untrusted."""
+        answers, faults = await self._hosted.owner(await self._lease.read()).ask_all(GetLogs(), Logs)
+        if not answers:
+            raise OperationError(f"no host gives its log: see `noria app status {self.name}`")
+        for host, fault in faults.items():
+            self._report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
+        return lines_of(answers.values())
+
+    async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> Progress:
+        """Do what `ServiceHosts.execute` describes."""
+        return await self._hosts.execute(words, show)
+
+    # ------------------------------------------------------------ versions
+
+    async def _open(self, terms: Terms, settings: ServiceSettings, foreign: Commands) -> None:
+        terms.budget_wei(self.name, "500 NOR")
+        await self._lease.await_enrolment()
+        allowed = await consenting(self._hosts, settings, foreign, terms.allowed())
+        budget, price, use = await check_terms(terms, self._lease, allowed)
+        rent = exact_amount(money.daily_rent(price))
+        self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
+        await self._hosted.lock(budget, price, use, allowed)
+
+    async def _version(self, app: App, update: Update) -> _Version:
+        owner = self._hosted.owner(app)
+        folder = await owner.folder(update.root)
+        return _Version(folder, {}, ServiceSettings.of(folder, await owner.reader(folder, SERVICE)))
+
+    def _no_wider(self, wanted: _Version, present: _Version) -> _Version:
+        visitors = min(wanted.settings.visitors, present.settings.visitors, key=VISITORS.index)
+        if visitors != wanted.settings.visitors:
+            self._report(f"the visitors stay limited to {visitors}: `noria deploy --visitors` changes that")
+        return wanted.visited_by(visitors)
+
+    async def _replace(
+        self, previous: _Version | None, new: _Version, show_log: ShowLog, state: Folder | None = None
+    ) -> Serving:
+        """Install a version, and `previous` again if the new one is to blame for a failure."""
+        status = (await self._hosts.standing()).running if previous else None
+        is_broken = status is not None and status.phase == "stopped" and not status.has_served
+        owner = self._hosted.owner(await self._lease.read())
+        marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous else {}
+        installed = await self._install(new, show_log, state)
+        failure = await await_port(self._hosts, installed.version, self._report)
+        if failure is None:
+            return Serving(installed, new.settings)
+        reason = f"version {installed.version} does not serve: {failure.reason:.1000}"
+        if not failure.is_own:
+            raise OperationError(f"{reason}. It stays installed: see `noria app status {self.name}`")
+        await self._show_log(marks, show_log)
+        if previous is None or is_broken or previous.folder.entries == new.folder.entries:
+            raise OperationError(
+                f"{reason}. Mend it and deploy again, which pays nothing twice, or take the rest of the "
+                f"budget back with `noria app close {self.name}`"
+            )
+        self._report(f"{reason}; returning to the previous code")
+        back = await self._install(self._no_wider(previous, new), show_log)
+        if again := await await_port(self._hosts, back.version, self._report):
+            raise OperationError(
+                f"{reason}. The previous code fails too: {again.reason:.500}: see `noria app logs`"
+            )
+        raise OperationError(
+            f"{reason}. The previous code serves again as version {back.version}, with the present data"
+        )
+
+    async def _install(self, version: _Version, show_log: ShowLog, state: Folder | None = None) -> Installed:
+        return await self._hosted.install(
+            version.folder, version.chunks, False, show_log, state, is_native=True
+        )
+
+    async def _show_log(self, marks: Mapping[Address, Logs], show_log: ShowLog) -> None:
+        """Show the end of what the hosts have logged since they gave `marks`."""
+        answers, _ = await self._hosted.owner(await self._lease.read()).ask_all(GetLogs(), Logs)
+        ends = {host: log.entries[-1][0] for host, log in marks.items() if log.entries}
+        new = [
+            Logs(tuple(entry for entry in log.entries if entry[0] > ends.get(host, -1)))
+            for host, log in answers.items()
+        ]
+        lines = lines_of(new) or lines_of(answers.values())
+        show_log(b"".join(line for _, line in lines[-FAILURE_LINES:]))
+
+    # ------------------------------------------------------------ copies
+
+    async def _copy(self, standing: Standing, stop_seconds: int) -> str:
+        """Return why no fresh copy was taken, or nothing."""
+        if standing.leader is None or standing.running is None:
+            return standing.problem
+        if len(standing.answers) == 1:
+            return "only one host answers, and a copy needs two"
+        self._report("stopping the server, and copying its data" if stop_seconds else "taking a fresh copy")
+        return await self._hosts.take_copy(standing.leader, stop_seconds)
+
+    async def _stop(self, force: bool) -> None:
+        """Bring all data into a copy or a file, before the hosts delete it."""
+        standing = await self._hosts.standing(with_former=True)
+        seated = {host: each for host, each in standing.answers.items() if host in standing.app.hosts}
+        for host in (host for host, each in standing.answers.items() if each.left_at):
+            await self._save_set_aside(standing.app, host, force)
+        if not (problem := await self._copy(Standing(standing.app, seated, standing.faults), STOP_SECONDS)):
+            return
+        can_work = standing.running and len(seated) > 1
+        if can_work and not force and await is_member(self._hosts.access, standing.app.owner):
+            raise OperationError(
+                f"no fresh copy: {problem:.500}. Nothing has changed, and --force gives up what was written "
+                "since the last copy"
+            )
+        await self._warn_of_age(standing, problem)
+
+    async def _save_set_aside(self, app: App, host: Address, force: bool) -> None:
+        try:
+            saved = await fetch_set_aside(self._hosts, self._hosted.owner(app), host, self._report)
+        except HostsFailed as error:
+            if not force:
+                raise OperationError(
+                    f"{error}; nothing has changed, and --force gives up that data"
+                ) from None
+            self._report(f"warning: {error}")
+        else:
+            path = self._hosted.save_here(saved)
+            self._report(f"saved the data that {checksum_address(host)} had set aside in {path}")
+
+    async def _warn_of_age(self, standing: Standing, problem: str) -> None:
+        """Say how old the last copy is. Hosts also confirm heads without one, so a head gives a bound."""
+        if standing.running and (taken := standing.running.copied_at):
+            age = f"is {format_duration(time.time() - taken)} old"
+        elif confirmed := (await self._hosted.owner(standing.app).survey()).confirmed:
+            last = confirmed.head.time
+            age = (
+                f"is at least {format_duration(time.time() - last)} old, and normally from at most a minute "
+                f"before {format_time(last)}"
+            )
+        else:
+            age = "has an unknown age"
+        self._report(f"warning: no fresh copy ({problem:.500}). The last one {age}; later writes are missing")

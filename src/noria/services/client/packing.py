@@ -1,0 +1,126 @@
+"""Makes a service's version from a folder and a command, and refuses what cannot work."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from noria.hosting.client.packing import about_files, chunked, encode_settings, read_folder, read_variables
+from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Settings
+from noria.native.calls import InvalidCall, check_env
+from noria.native.client.functions import PYTHON
+from noria.services.client.packages import choose_packages
+from noria.services.client.programs import Program, Programs, gives_shell, split
+from noria.services.settings import (
+    EVERY_SECONDS_MIN,
+    SCHEDULES_MAX,
+    SENT_PACKAGES,
+    SERVICE,
+    Schedule,
+    ServiceSettings,
+    Visitors,
+)
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units.ids import BlobId, blob_id
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """How the owner wants a service to run. Without `visitors`, an update keeps the earlier ones.
+
+    `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
+    """
+
+    command: Sequence[str]
+    visitors: Visitors | None = None
+    port: int = 0
+    cores: int = 1
+    memory_bytes: int = 1 << 30
+    packages: Sequence[str] = ()
+    schedules: Sequence[tuple[int, str]] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class PackedService:
+    """A version with its chunks. `lines` tell the owner what it holds and leaves out.
+
+    Attributes
+    ----------
+    visitors
+        Those that the owner has named. `settings` have the default in their place.
+    foreign
+        The commands whose programs the hosts themselves must have.
+    gives_shell
+        Whether a visitor can run any code.
+    """
+
+    version: Folder
+    chunks: Mapping[BlobId, bytes]
+    settings: ServiceSettings
+    visitors: Visitors | None
+    foreign: tuple[tuple[str, ...], ...]
+    gives_shell: bool
+    lines: list[str]
+
+
+def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> PackedService:
+    """Pack a folder, with the versions of this environment's packages. Raise `CannotHost`."""
+    variables = read_variables(env_file) if env_file else {}
+    try:
+        check_env(tuple(sorted(variables.items())))
+    except InvalidCall as error:
+        raise CannotHost(f"{env_file}: {error}") from None
+    if len(wishes.schedules) > SCHEDULES_MAX or any(each < EVERY_SECONDS_MIN for each, _ in wishes.schedules):
+        raise CannotHost(
+            f"--every takes at most {SCHEDULES_MAX} commands, with periods of {EVERY_SECONDS_MIN} s or more"
+        )
+    own, left_out = read_folder(folder)
+    programs = Programs(own)
+    server = programs.read(wishes.command)
+    scheduled = [programs.read(split(line)) for _, line in wishes.schedules]
+    with warnings.catch_warnings(record=True) as remarks:
+        warnings.simplefilter("always")
+        chosen = choose_packages(folder, own, [server, *scheduled], wishes.packages)
+
+    def command(program: Program) -> tuple[str, ...]:
+        """Call a sent package's function, because only an installer makes its program."""
+        point = programs.entry_points.get(program.words[0])
+        top = point.module.partition(".")[0] if point else ""
+        if point is None or not (top in chosen.sent or f"{top}.py" in own or f"{top}/__init__.py" in own):
+            return program.words
+        code = f"import sys, pkgutil; sys.exit(pkgutil.resolve_name('{point.module}:{point.attr}')())"
+        return "python", "-c", code, *program.words[1:]
+
+    periods = (seconds for seconds, _ in wishes.schedules)
+    settings = ServiceSettings(
+        command=command(server),
+        python=PYTHON,
+        packages=chosen.pins,
+        port=wishes.port,
+        visitors=wishes.visitors or "members",
+        cores=wishes.cores,
+        memory_bytes=wishes.memory_bytes,
+        schedules=tuple(map(Schedule, periods, map(command, scheduled))),
+    )
+    files = {FILES + name: data for name, data in own.items()}
+    files |= {f"{FILES}{SENT_PACKAGES}/{name}": data for name, data in chosen.files.items()}
+    files |= {SETTINGS: encode_settings(Settings("native", "", variables)), SERVICE: settings.encode()}
+    version, chunks = chunked(files)
+    lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
+    lines += about_files(own, left_out, variables) + chosen.lines
+    lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
+    foreign = tuple(each.words for each in (server, *scheduled) if each.is_foreign)
+    is_shell = gives_shell(server.words, own)
+    return PackedService(version, chunks, settings, wishes.visitors, foreign, is_shell, lines)
+
+
+def with_settings(
+    version: Folder, chunks: Mapping[BlobId, bytes], settings: ServiceSettings
+) -> tuple[Folder, dict[BlobId, bytes]]:
+    """Return a version with other settings, and `chunks` with theirs."""
+    data = settings.encode()
+    entries = [entry for entry in version.entries if entry.path != SERVICE]
+    entries.append(Entry(SERVICE, len(data), (blob_id(data),)))
+    return Folder(entries, CHUNK_BYTES, version.salt), {**chunks, blob_id(data): data}

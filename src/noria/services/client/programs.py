@@ -1,0 +1,196 @@
+"""Reads a service's commands: what provides each, and whether it can work."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from importlib import metadata
+from itertools import pairwise
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from noria.hosting.version import CannotHost
+from noria.native.client.installed import places
+from noria.work.distributions import normalised
+
+PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
+SHELLS: Final = ("sh", "bash")
+OPERATORS: Final = frozenset({"&&", "||", "|", ";", ">", ">>", "<", "2>&1", "&"})
+SERVERS: Final = ("uvicorn", "gunicorn", "hypercorn", "daphne", "granian", "waitress-serve")
+"""These take an application as ``module:name``."""
+MOVES: Final = ("--app-dir", "--chdir", "--pythonpath", "--working-dir", "--config", "-c")
+"""With these options, such a server may find its module in another folder."""
+GIVES_SHELL: Final = re.compile(
+    r"(?<![\w./-])(jupyter([ _-]?(lab|notebook|server|nbclassic))?|marimo edit|-m (notebook|nbclassic))"
+    r"(?![\w./-])(?! (nbconvert|execute))"
+)
+_SCRIPT: Final = re.compile(r"[^-][^\s=]*\.(py|ipynb|sh)")
+_TARGET: Final = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_][\w.]*(\(.*\))?")
+_DOTTED: Final = re.compile(r"([A-Za-z_]\w*)(\.\w+)+")
+_FIRST_WORDS: Final = re.compile(r"(?m)(?:^|[;&|(])\s*(?:exec\s+|\w+=\S*\s+)*([\w.-]+)([^;&|\n]*)")
+
+
+@dataclass(slots=True)
+class Program:
+    """A command, and what it needs.
+
+    Attributes
+    ----------
+    distributions, modules
+        The installed distributions that bring its programs, and the top-level modules that it names.
+    scripts
+        The owner's files that it names.
+    is_foreign
+        Whether the hosts themselves must have its program.
+    """
+
+    words: tuple[str, ...]
+    distributions: set[str] = field(default_factory=set)
+    modules: set[str] = field(default_factory=set)
+    scripts: set[str] = field(default_factory=set)
+    is_foreign: bool = False
+
+
+def split(line: str) -> list[str]:
+    """Return the words of a schedule's command, or raise `CannotHost`."""
+    try:
+        return shlex.split(line)
+    except ValueError as error:
+        raise CannotHost(f"--every: {line!r:.80} is no command ({error}); close its quotes") from None
+
+
+def gives_shell(words: Sequence[str], own: Mapping[str, bytes]) -> bool:
+    """Return whether a server lets its visitors run any code, as Jupyter does."""
+    start = words[:3] if PYTHON.fullmatch(words[0]) else words[:2]
+    text = _shell_text(words, own) or " ".join(start)
+    return bool(GIVES_SHELL.search(text))
+
+
+def files_of_module(name: str, own: Mapping[str, bytes], folder: str = "") -> list[str]:
+    """Return the owner's Python files that make a top-level module in a folder."""
+    start = f"{folder}/{name}".lstrip("/")
+    return [
+        path
+        for path in own
+        if path == f"{start}.py" or (path.startswith(f"{start}/") and path.endswith(".py"))
+    ]
+
+
+class Programs:
+    """The programs of this environment, and the owner's files `own`."""
+
+    def __init__(self, own: Mapping[str, bytes]) -> None:
+        self._own = own
+        self._providers: dict[str, str] = {}
+        self.entry_points: dict[str, metadata.EntryPoint] = {}
+        for each in metadata.distributions():
+            scripts = {point.name: point for point in each.entry_points.select(group="console_scripts")}
+            files = re.findall(r"(?m)^(?:\.\./)+bin/([^/,]+),", each.read_text("RECORD") or "")
+            self.entry_points = scripts | self.entry_points
+            for name in (*scripts, *files):
+                self._providers.setdefault(name, normalised(each.name or ""))
+
+    def read(self, line: Sequence[str]) -> Program:
+        """Return a command as hosts run it, or raise `CannotHost`."""
+        words = self._plain(line)
+        found = Program(words)
+        self._note(found, words)
+        found.is_foreign = words[0] != "python" and words[0] not in self._providers
+        text = _shell_text(words, self._own)
+        for first, rest in _FIRST_WORDS.findall(text):
+            self._note(found, (first, *rest.split()))
+        if words[:2] == ("python", "-m") and not (len(words) > 2 and self._has_module(words[2])):
+            name = " ".join(words[2:3])
+            raise CannotHost(
+                f"no module {name!r:.80} is here or installed; install it, or correct the command"
+            )
+        if words[0] in SERVERS or words[2:3] in [(server,) for server in SERVERS]:
+            self._check_target(words)
+        return found
+
+    def _plain(self, line: Sequence[str]) -> tuple[str, ...]:
+        words = list(line)
+        if not words:
+            raise CannotHost("name the server after --, such as: -- streamlit run app.py")
+        first = words[0]
+        if OPERATORS.intersection(words) or " " in first:
+            raise CannotHost(
+                f"no shell reads the command {shlex.join(words):.100}; separate its words, or use sh -c '…'"
+            )
+        if "=" in first:
+            raise CannotHost(f"a command cannot set {first.partition('=')[0]:.80}; use --env-file")
+        if first.endswith((".py", ".sh")) and first not in self._providers:
+            words.insert(0, "python" if first.endswith(".py") else "sh")
+        elif PYTHON.fullmatch(first):
+            words[0] = "python"
+        elif "/" in first and Path(first).name in self._providers and _relative(first) not in self._own:
+            words[0] = Path(first).name
+        elif "/" in first and not first.startswith("/"):
+            raise CannotHost(
+                f"hosts do not keep {first:.80} executable; put its interpreter first, such as sh"
+            )
+        if words == ["python"]:
+            raise CannotHost("python needs a script, or -m and a module")
+        self._check_scripts(words)
+        return tuple(words)
+
+    def _check_scripts(self, words: Sequence[str]) -> None:
+        """Refuse a missing first script. A later one may be an output, and an option's value anything."""
+        script = next((word for word in words[1:] if _SCRIPT.fullmatch(word)), None)
+        if script is None or _relative(script) in self._own:
+            return
+        before = words[words.index(script, 1) - 1]
+        is_value = before.startswith("-") and before not in ("-u", "-B", "-O")
+        if is_value or "://" in script or any(word.partition("=")[0] in MOVES for word in words):
+            return
+        if Path(script).exists():
+            raise CannotHost(f"hosts do not get {script:.200}; name a sent file, relative to this folder")
+        raise CannotHost(f"{script:.200} does not exist; run the command in the application's folder")
+
+    def _check_target(self, words: Sequence[str]) -> None:
+        if any(word.partition("=")[0] in MOVES for word in words):
+            return
+        for before, word in pairwise(words):
+            found = _TARGET.fullmatch(word)
+            if found and not before.startswith("-") and not self._has_module(found[1]):
+                raise CannotHost(
+                    f"{word:.80} names no module here; run the command in the application's folder"
+                )
+
+    def _has_module(self, name: str) -> bool:
+        top = name.partition(".")[0]
+        return bool(top in sys.stdlib_module_names or files_of_module(top, self._own) or places(top))
+
+    def _note(self, found: Program, words: Sequence[str]) -> None:
+        # Jupyter runs a subcommand as a program of its own.
+        names = [words[0], "-".join(words[:2]), "-".join(words[2:4])]
+        found.distributions.update(self._providers[name] for name in names if name in self._providers)
+        for before, word in pairwise(words):
+            if _relative(word) in self._own:
+                found.scripts.add(_relative(word))
+            elif (
+                before in ("-m", "-k", "--worker-class") or _TARGET.fullmatch(word) or _DOTTED.fullmatch(word)
+            ):
+                top = re.split(r"[.:]", word)[0]
+                if files := files_of_module(top, self._own):
+                    path = word.partition(":")[0].replace(".", "/")
+                    named = (f"{path}.py", f"{path}/__init__.py", f"{path}/__main__.py")
+                    found.scripts.update(set(files).intersection(named))
+                elif top.isidentifier() and places(top):
+                    found.modules.add(top)
+
+
+def _relative(path: str) -> str:
+    return os.path.normpath(path).removeprefix("/data/")
+
+
+def _shell_text(words: Sequence[str], own: Mapping[str, bytes]) -> str:
+    """Return the code that a command gives to a shell, or nothing."""
+    if PurePosixPath(words[0]).name not in SHELLS:
+        return ""
+    texts = (own.get(_relative(word), word.encode(errors="replace")) for word in words[1:])
+    return re.sub(r"(?m)^\s*#.*", "", b"\n".join(texts).decode(errors="replace"))

@@ -1,0 +1,25 @@
+"""Connects a command to the hosts of applications of every kind."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.visiting import open_links
+from noria.hosting.hosts import Hosts
+from noria.services.gateway.services import Services
+from noria.services.messages import service_links, service_protocol
+
+
+@asynccontextmanager
+async def reaching(access: RpcAccess) -> AsyncIterator[tuple[Hosts, Services]]:
+    """Start a peer that can visit applications, for the time of the block."""
+    async with open_links(access, service_protocol(access.genesis_root)) as links:
+        hosts = Hosts(links)
+        services = Services(hosts, service_links(links))
+        try:
+            yield hosts, services
+        finally:
+            await services.close()
+            await hosts.close()

@@ -1,0 +1,50 @@
+"""A service's money. A seat collects at most a third of the contract's use, and only the leader works."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from typing import Final
+
+from noria.hosting.client.lease import Lease, LeaseError
+from noria.hosting.client.terms import Terms
+from noria.hosting.heads import SEATS
+from noria.hosting.hub import money
+from noria.hosting.hub.views import App, read_offers
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import NOR, Address
+
+DEFAULT_USE: Final = 20 * NOR
+"""About half an hour of one core a day, at the floor price."""
+
+
+def honest_use(app: App) -> int:
+    """Return what honest hosts charge a service at most, on an average day."""
+    return app.use // SEATS
+
+
+def promise(use: int) -> str:
+    """Say what hosts can take, for an `honest_use`."""
+    return (
+        f"on average at most {exact_amount(use)} a day for CPU time. An unused day can be saved, so up to "
+        f"{exact_amount(2 * use)} in one day; dishonest hosts can take {exact_amount(SEATS * use)} a day"
+    )
+
+
+async def check_terms(terms: Terms, lease: Lease, members: Sequence[Address]) -> tuple[int, int, int]:
+    """Return the budget, the price and the contract's use, if they open a service on these members."""
+    budget = terms.budget_wei(lease.name, "500 NOR")
+    price = await lease.quote(terms.price_wei(), members)
+    if terms.price is None and terms.miners is None:
+        offers = await read_offers(lease.access)
+        asks = sorted(offers.get(member, price) for member in members)
+        price = max(statistics.median_high(asks), asks[SEATS - 1], 1)
+    use = terms.use_wei(price, DEFAULT_USE)
+    if budget < (least := money.least_budget(price, SEATS * use)):
+        month = least + 31 * use + 29 * money.daily_rent(price)
+        raise LeaseError(
+            f"a budget of {exact_amount(budget)} is too low: eight days' rent and three times the --use of "
+            f"{exact_amount(use)} cost {exact_amount(least)}, and 30 days need {exact_amount(month)}"
+        )
+    await lease.check_budget(budget, price, SEATS * use)
+    return budget, price, SEATS * use
