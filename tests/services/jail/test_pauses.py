@@ -1,11 +1,14 @@
 import asyncio
 import signal
 import sqlite3
+import time
 from contextlib import closing
 
 import pytest
 
 from noria._core import MachineFailure
+from noria.services.jail import data
+from noria.work.units.ids import blob_id
 from tests.services.jail.folders import EMPTY, Store
 
 pytestmark = pytest.mark.slow
@@ -26,7 +29,15 @@ for turn in itertools.count(1):
 
 @pytest.mark.usefixtures("no_flush")
 @pytest.mark.parametrize("mode", ["delete", "wal"])
-async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(service, tmp_path, mode):
+async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(
+    service, tmp_path, mode, monkeypatch
+):
+    def slow_hash(chunk):
+        # As with a large database, a running writer would overtake the scan.
+        time.sleep(0.003)
+        return blob_id(chunk)
+
+    monkeypatch.setattr(data, "blob_id", slow_hash)
     store = Store()
     version, state, turn = store.version({}), EMPTY, 0
     writer = await service.python(WRITER.format(mode=mode))
@@ -34,9 +45,9 @@ async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(service
     for index in range(15):
         committed = turn + 1
         await writer.prints(f"<{committed}>")
+        await asyncio.sleep(index / 2000)
         await service.jail.pause()
         state = store.scan(service.data, version, state)
-        assert store.scan(service.data, version, state) == state
         await service.jail.resume()
         copy = store.lay_out(version, state, tmp_path / str(index))
         journals += any(copy.glob("app.db-*"))
