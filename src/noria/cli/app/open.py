@@ -15,16 +15,13 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import Output, note
 from noria.hosting.client.local_names import browser_advice
-from noria.hosting.client.visiting import open_links
 from noria.hosting.gateway.settings import GatewaySettings
-from noria.hosting.hosts import Hosts
 from noria.node.logs import configure_logging
 from noria.operate.servers.gateway import listening
 from noria.primitives.system import is_macos
 from noria.primitives.times import format_time
 from noria.services.client.opening import Link, await_expiry, make_link, parse_origin
-from noria.services.gateway.services import Services
-from noria.services.messages import service_links
+from noria.services.client.reaching import reaching
 
 USUAL_PORT: Final = 8090
 """A browser keeps a page's settings for each port, so the port should not change."""
@@ -58,9 +55,7 @@ async def open_app(
     """
     shared = parse_origin(via) if via is not None else None
     configure_logging("error")
-    async with connected(node) as access, open_links(access) as links:
-        hosts = Hosts(links)
-        services = Services(hosts, service_links(links))
+    async with connected(node) as access, reaching(access) as (hosts, services):
         key = keys.key() if await services.is_native(name) else None
 
         async def show(origin: str, *, opens: bool) -> Link:
@@ -71,10 +66,7 @@ async def open_app(
             return link
 
         if shared is not None:
-            try:
-                await show(shared, opens=not no_browser)
-            finally:
-                await services.close()
+            await show(shared, opens=not no_browser)
             return
         address = ("127.0.0.1", USUAL_PORT if port is None else port)
         async with listening(
