@@ -82,6 +82,7 @@ def test_commands_imports_notebooks_lists_and_the_option_choose_the_packages(sit
     assert any("listed 2.0 (not >=3)" in line for line in packed.lines)
 
 
+@pytest.mark.slow
 def test_a_server_gets_the_installed_companions(site):
     install(site, "uvicorn", program="uvicorn")
     install(site, "fastapi")
@@ -118,7 +119,7 @@ def test_the_folder_travels_unchanged_without_its_hidden_files():
             "__init__.py": "",
             ".env": "KEY=secret",
             "venv/pyvenv.cfg": "",
-            "job.py": "import noria",
+            "job.py": "import noria\nimport absent",
         }
     )
     Path("app.db").write_bytes(database := b"SQLite format 3\0..\2\2")
@@ -129,7 +130,7 @@ def test_the_folder_travels_unchanged_without_its_hidden_files():
     assert Settings.of(packed.version, packed.chunks.__getitem__) == Settings("native", "", {"KEY": "secret"})
     assert {
         "left out: .env, venv",
-        "warning: imported, but not available on the hosts: noria (in job.py)",
+        "warning: imported, but not available on the hosts: absent (in job.py)",
     } <= {*packed.lines}
     assert "secret" not in "".join(packed.lines)
     assert packed.settings.command == ("python", "app.py")
@@ -146,6 +147,7 @@ def test_the_folder_travels_unchanged_without_its_hidden_files():
         ({}, "python -m absent", {}, "no module 'absent'"),
         ({}, "uvicorn main:app", {}, "main:app names no module"),
         ({}, "python app.py && ls", {}, "no shell reads"),
+        ({}, "python app.py \udcff", {}, "not UTF-8"),
         ({}, "A=1 python app.py", {}, "use --env-file"),
         ({"serve": ""}, "./serve", {}, "put its interpreter first"),
         ({}, "app.py", {"schedules": [(60, "python gone.py")]}, "gone.py does not exist"),
@@ -178,3 +180,11 @@ def test_a_mac_pins_for_linux(site, monkeypatch):
     write({"app.py": "import objc"})
     with pytest.raises(CannotHost, match="only on macOS"):
         pack()
+
+
+def test_streamlits_settings_travel_but_not_its_secrets():
+    write({"app.py": "", ".streamlit/config.toml": "[theme]", ".streamlit/secrets.toml": "key = 1"})
+    packed = pack()
+    assert read_file(packed.version, "app/.streamlit/config.toml", packed.chunks.__getitem__) == b"[theme]"
+    assert b"key = 1" not in packed.chunks.values()
+    assert any(".streamlit/secrets.toml" in line for line in packed.lines)

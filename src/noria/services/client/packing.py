@@ -6,6 +6,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from noria.hosting.client.packing import about_files, chunked, encode_settings, read_folder, read_variables
 from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Settings
@@ -24,6 +25,8 @@ from noria.services.settings import (
 )
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import BlobId, blob_id
+
+STREAMLIT_SETTINGS: Final = ".streamlit/config.toml"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +79,7 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
         raise CannotHost(
             f"--every takes at most {SCHEDULES_MAX} commands, with periods of {EVERY_SECONDS_MIN} s or more"
         )
-    own, left_out = read_folder(folder)
+    own, left_out = _with_hidden_settings(folder, *read_folder(folder))
     programs = Programs(own)
     server = programs.read(wishes.command)
     scheduled = [programs.read(split(line)) for _, line in wishes.schedules]
@@ -114,6 +117,22 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
     foreign = tuple(each.words for each in (server, *scheduled) if each.is_foreign)
     is_shell = gives_shell(server.words, own)
     return PackedService(version, chunks, settings, wishes.visitors, foreign, is_shell, lines)
+
+
+def _with_hidden_settings(
+    folder: Path, own: dict[str, bytes], left_out: list[str]
+) -> tuple[dict[str, bytes], list[str]]:
+    """Add Streamlit's settings, but not the secrets beside them."""
+    file = folder / STREAMLIT_SETTINGS
+    hidden = file.parent.name
+    if hidden not in left_out or file.is_symlink() or file.parent.is_symlink() or not file.is_file():
+        return own, left_out
+    try:
+        others = [f"{hidden}/{each.name}" for each in file.parent.iterdir() if each != file]
+        data = file.read_bytes()
+    except OSError as error:
+        raise CannotHost(f"cannot send {file}: {error.strerror}; make it readable") from None
+    return own | {STREAMLIT_SETTINGS: data}, sorted({*left_out, *others} - {hidden})
 
 
 def with_settings(
