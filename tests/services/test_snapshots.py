@@ -8,6 +8,7 @@ import pytest
 
 from noria.hosting.heads import Write
 from noria.hosting.host import service
+from noria.hosting.hub import calls
 from noria.hosting.snapshots import Snapshot
 from noria.hosting.state import state_of
 from noria.hosting.version import CHUNK_BYTES, Update
@@ -82,7 +83,7 @@ async def test_only_the_leaders_snapshot_of_this_term_and_state_counts(cluster):
         replica.store.save({state.id: state.manifest, blob_id(b"row"): b"row"})
         return state.id
 
-    good = Snapshot(replica.record.term.hash, base, stored(3), 100)
+    good = Snapshot(replica.record.term.hash, base, stored(3), 100, replica.roots.update)
     change = msgspec.structs.replace
     assert (await propose(good, follower)).refusal == 409
     assert (await propose(change(good, term=bytes(32)))).refusal == 409
@@ -93,3 +94,16 @@ async def test_only_the_leaders_snapshot_of_this_term_and_state_counts(cluster):
     assert (await propose(change(good, base=good.state, full_at=99))).refusal == 409
     roots = (await install(cluster, 2)).roots
     assert (roots.state, roots.start_time) == (good.state, 100)
+    assert (await propose(change(good, base=good.state))).refusal == 409
+
+
+@pytest.mark.slow
+async def test_a_former_services_hosts_return_to_the_timeouts_that_new_hosts_have(cluster):
+    await cluster.open(allowed=list(cluster.hosts))
+    await install(cluster)
+    replica = cluster.replica(cluster.members()[0])
+    assert replica._member._own.timing == service.SERVICE_TIMING != cluster.timing
+    await cluster.chain.send(OWNER, calls.reset_call(replica.app.id, list(cluster.hosts)))
+    lease = (await cluster.chain.assign()).lease
+    await cluster.until(lambda: replica.record.term.lease == lease)
+    assert replica._member._own.timing == cluster.timing

@@ -15,13 +15,15 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """Replaces the state `base` with `state`, in the term with this hash. It is the request of a `Write`.
 
     `full_at` is the Unix time at which the service's allowance is whole again. The roots keep it as their
-    `start_time`, so that the next leader knows it.
+    `start_time`, so that the next leader knows it. `update` is that of the roots, because a copy that
+    waits behind a restore of the state `base` would undo it.
     """
 
     term: Word
     base: Word
     state: Word
     full_at: Number
+    update: bytes
     signature: bytes = b""
 
     def signed(self, leader: PrivateKey) -> bytes:
@@ -38,10 +40,12 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
             found = msgspec.msgpack.decode(request, type=cls)
         except (msgspec.DecodeError, RecursionError):
             return None
-        if (found.term, found.base) != (term.hash, roots.state) or found.full_at < roots.start_time:
+        if (found.term, found.base, found.update) != (term.hash, roots.state, roots.update):
+            return None
+        if found.full_at < roots.start_time:
             return None
         return found if signer(found._digest(), Signature(found.signature)) == term.members[0] else None
 
     def _digest(self) -> Hash32:
-        fields = self.term + self.base + self.state + self.full_at.to_bytes(8)
+        fields = self.term + self.base + self.state + self.full_at.to_bytes(8) + self.update
         return keccak256(b"noria/app/snapshot/1" + fields)

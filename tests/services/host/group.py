@@ -116,7 +116,7 @@ class Group(Cluster):
             return miner not in self.serves_nobody and await is_member(links.access, account)
 
         machine = OwnMachine(
-            MachineSettings(folder, 2, 1 << 30, 1 << 30, niceness=0),
+            MachineSettings(folder, 2, 1 << 30, 64 << 20, niceness=0),
             self._view,
             self.packages,
             serves,
@@ -210,7 +210,9 @@ class Group(Cluster):
     async def execute(self, order):
         """Return a command's output and its last progress."""
         pieces = []
+        deadline = time.monotonic() + 30
         while True:
+            assert time.monotonic() < deadline, (pieces, self.status())
             progress = await self.call(msgspec.structs.replace(order, offset=len(pieces)), wire.Progress)
             pieces += progress.output
             if progress.exit_code is not None:

@@ -165,6 +165,13 @@ async def test_too_much_data_stops_the_server_until_a_command_deletes_it(tmp_pat
         await group.serving()
         assert (await group.request("rows"), await group.request("read page")) == (["kept"], "two")
 
+        # This exceeds the jail's disk space too, which ends every ordinary jail.
+        _, progress = await group.execute(group.order("head -c 70M /dev/zero > large && sleep 1000"))
+        assert "jail has ended" in progress.problem
+        await group.until(lambda: group.status().run)
+        assert (await group.execute(group.order("sleep 0.5; rm large")))[1] == wire.Progress((), 0)
+        await group.serving()
+
 
 async def test_failures_are_told_and_tried_again(tmp_path, monkeypatch):
     start = supervisor.ServerJail.start

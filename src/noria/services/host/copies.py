@@ -196,7 +196,10 @@ class Copier:
 
     async def _propose(self, state: Hash32) -> bool:
         replica = self._replica
-        snapshot = Snapshot(replica.record.term.hash, replica.roots.state, state, self._allowance.proposal)
+        roots = replica.roots
+        snapshot = Snapshot(
+            replica.record.term.hash, roots.state, state, self._allowance.proposal, roots.update
+        )
         write = Write(int(time.time()), secrets.token_bytes(16), snapshot.signed(self._seat.key))
         try:
             async with asyncio.timeout(WRITE_SECONDS):

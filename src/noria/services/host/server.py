@@ -108,7 +108,9 @@ class Services:
                     return encode(wire.Consent(await self._refusal(app, caller, call.body)))
             replica = self._host.replicas.get(app)
             if replica is None or (service := self._service_of(replica)) is None:
-                raise Refusal(self._problems.get(app, NO_SERVICE))
+                # A problem can name this machine's files.
+                is_owner = replica is not None and caller == replica.app.owner
+                raise Refusal(self._problems.get(app, NO_SERVICE) if is_owner else NO_SERVICE)
             if isinstance(call.body, wire.Push | wire.Pull):
                 # The pipes bound their own calls, which are many and long.
                 return await service.door.pipes.answer(request.peer, call.body)

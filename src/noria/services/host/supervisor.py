@@ -19,6 +19,7 @@ from noria.hosting.host.replica import RUN_ERRORS
 from noria.hosting.messages import MalformedAppMessage
 from noria.native.jail.exchange import LimitReached
 from noria.native.jail.process import JailUnavailable
+from noria.native.jail.usage import disk_bytes
 from noria.network.errors import Refusal, TransportError
 from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time, race
@@ -36,8 +37,10 @@ from noria.services.host.seat import Seat
 from noria.services.host.working import WorkingData
 from noria.services.jail.server import ServerJail
 from noria.services.messages import Copied, GetService, Phase, ServiceStatus, TakeCopy
+from noria.work.units.receipts import Status
 
 COPIES_MAX: Final = 8
+REPAIR_BYTES: Final = 16 << 20
 NOT_LEADER: Final = "421 this host does not lead the service"
 _KNOWN_ERRORS: Final = (JailUnavailable, ChainAccessError, *RUN_ERRORS)
 
@@ -68,7 +71,9 @@ class Supervisor:
         self._backoff = Backoff(intervals.restart, intervals.restart_max)
         self._started_at = 0.0
         self._stuck = ""
-        """Why ``/data`` cannot move to the new version."""
+        """Why ``/data`` has no copy, while a new version or a full disk allows no server without one."""
+        self._repair_bytes = 0
+        """The disk space of a jail whose ``/data`` has outgrown the usual one; normally 0."""
         self._halted_until = 0.0
         self._told = ""
         self._copies: dict[bytes, asyncio.Task[str]] = {}
@@ -252,11 +257,13 @@ class Supervisor:
         """Make ``/data`` continue the confirmed state. Return whether a jail may open on it."""
         data = self.data
         fit = data.fit
-        if fit is Fit.OUTDATED and (problem := await self.copier.take()):
-            # The owner needs a jail to delete files, but no server runs on the old version's files.
+        needs_copy = fit is Fit.OUTDATED or (fit is Fit.CURRENT and self._repair_bytes)
+        if needs_copy and (problem := await self.copier.take()):
+            # The owner needs a jail to delete files, but no server runs on them.
             self._stuck = problem
-            return data.fit is Fit.OUTDATED
+            return data.fit is fit
         self._stuck = ""
+        self._repair_bytes = 0
         if fit is not Fit.CURRENT:
             async with data.lock:
                 if not (self.seat.leads and self.seat.is_settled and data.fit is fit):
@@ -285,7 +292,7 @@ class Supervisor:
                 program.variables,
                 installation.folders or (),
                 niceness=machine.settings.niceness,
-                storage_bytes=machine.settings.storage_bytes,
+                storage_bytes=max(machine.settings.storage_bytes, self._repair_bytes),
             )
             self._run = Run(jail, self._may_run, self._charge, self._intervals)
             self._started_at = loop_time()
@@ -295,6 +302,8 @@ class Supervisor:
         await self._close_jail(is_gentle=False)
         if isinstance(run.failure, LimitReached):
             program.server.note_end(KILLED, f"the service was killed, because {run.failure.reason}")
+            if run.failure.status == Status.OUTPUT_LIMIT and not self._repair_bytes:
+                self._repair_bytes = await asyncio.to_thread(disk_bytes, [self.data.path]) + REPAIR_BYTES
         elif run.failure is not None:
             raise run.failure
 

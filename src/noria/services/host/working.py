@@ -20,7 +20,7 @@ from noria.primitives.types import Hash32
 from noria.services.host.decisions import Fit, Origin, fit_of, is_replaced
 from noria.services.host.log import ServiceLog
 from noria.services.jail.data import DataTooLarge, Scan, lay_out, remove_data, scan, sync_data
-from noria.services.messages import Left
+from noria.services.messages import EARLIER_MAX, Aside, Left
 from noria.work.units.ids import BlobId
 
 ORIGIN: Final = "service-origin"
@@ -51,7 +51,11 @@ class WorkingData:
     @property
     def left(self) -> Left | None:
         """What this host has set aside in the last week."""
-        return self._left if self._left and time.time() < self._left.time + KEEP_SECONDS else None
+        left = self._left
+        since = time.time() - KEEP_SECONDS
+        if left is None or left.time <= since:
+            return None
+        return replace(left, earlier=tuple(each for each in left.earlier if each.time > since))
 
     @property
     def fit(self) -> Fit | None:
@@ -91,8 +95,11 @@ class WorkingData:
         """Record that a copy may become the confirmed state. No power loss then leaves an older folder."""
         assert self.origin is not None
         await _to_its_end(lambda: sync_data(self.path))
-        first, *pending = self.origin.states
-        if state not in self.origin.states:
+        states = self.origin.states
+        if state not in states:
+            # A copy can be confirmed after its wait has ended.
+            confirmed = self._replica.roots.state
+            first, *pending = states[states.index(confirmed) :] if confirmed in states else states
             await self._record(replace(self.origin, states=(first, *pending[1 - PENDING_MAX :], state)))
 
     async def note_confirmed(self, state: Hash32) -> None:
@@ -122,11 +129,11 @@ class WorkingData:
                 known.append(origin.states[0])
             if found.state.id not in known:
                 await self.save(found)
-                left = Left(origin.update, found.state.id, int(time.time()))
+                left = Left(origin.update, found.state.id, int(time.time()), self._earlier())
                 await self._keep(origin, left)
                 await asyncio.to_thread(self._store.save, {}, {LEFT: encode(left)})
                 self._left = left
-                self._log.remark("this host has set its newer data aside: `noria app backup --from-host` gets it")
+                self._log.remark("this host has set newer data aside: see `noria app status`")
         await self._remove()
 
     async def tidy(self) -> None:
@@ -139,6 +146,14 @@ class WorkingData:
             if mark.exists() and time.time() >= mark.stat().st_mtime + KEEP_SECONDS:
                 await _to_its_end(lambda: remove_data(self._oversized))
                 mark.unlink()
+
+    def _earlier(self) -> tuple[Aside, ...]:
+        """Return what stays when another folder is set aside."""
+        if (left := self.left) is None:
+            return ()
+        if len(left.earlier) == EARLIER_MAX:
+            self._log.remark("this host has set too much data aside this week, and deletes the oldest")
+        return (Aside(left.update, left.state, left.time), *left.earlier)[:EARLIER_MAX]
 
     async def _remove(self) -> None:
         await self._record(None)
@@ -157,7 +172,8 @@ class WorkingData:
         roots: list[Hash32] = []
         until = 0
         if left is not None:
-            roots += Update.decode(left.update).root, left.state
+            for each in (left, *left.earlier):
+                roots += Update.decode(each.update).root, each.state
             until = left.time + KEEP_SECONDS
         with suppress(FileNotFoundError):
             until = max(until, int(self._oversized.with_suffix(".time").stat().st_mtime) + KEEP_SECONDS)
