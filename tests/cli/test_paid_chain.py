@@ -77,6 +77,7 @@ PAYING = {
 }
 PAYING_FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 READING = {
+    "app open",
     *("job disputes", "job list", "job show", "job explain", "price", "web", "court show", "program list"),
     *("model import", "model install", "model list", "wallet balance", "enclave list", "doctor"),
     *("miner status", "miner earnings", "miner oracle status", "chain checkpoint"),

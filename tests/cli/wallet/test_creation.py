@@ -48,13 +48,15 @@ FIRST_USE = {
 """They create the wallet, and a faucet or an invitation fills it. Their own tests begin without one."""
 FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 """They demand the job's owner."""
+WITH_OR_WITHOUT = {"app status", "app get", "app open"}
+"""They show more with an account, and create none."""
 WITHOUT_WALLET = {
     *("job disputes", "job list", "job show", "job status", "job explain", "job logs", "job receipts"),
     *("run", "example", "price", "web", "court show", "receipt verify", "program inspect", "program list"),
     *("runtime list", "runtime install", "runtime export", "runtime import", "runtime verify"),
     *("data try", "data approve", "data revoke", "data release", "data log", "data list"),
     *("data sample", "data script", "data rules"),
-    *("app run", "app status", "app get", "model import", "model install", "model list", "model remove"),
+    *("app run", "model import", "model install", "model list", "model remove"),
     *("account new", "account list", "account import", "mine", "agent", "relay", "node", "doctor", "dev"),
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
     *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
@@ -91,10 +93,11 @@ def run(files, no_node, tmp_path, capsys, monkeypatch):  # noqa: F811
 
 def test_every_command_has_decided_whether_it_creates_a_wallet():
     commands = {path: each for path, each in tree().items() if not hasattr(each, "commands")}
-    decided = [*NEEDING, *BEGINNING, *FIRST_USE, *FOR_A_STORED_JOB, *WITHOUT_WALLET]
+    decided = [*NEEDING, *BEGINNING, *FIRST_USE, *FOR_A_STORED_JOB, *WITH_OR_WITHOUT, *WITHOUT_WALLET]
     assert sorted(commands) == sorted(decided)
     signing = {path for path, each in commands.items() if "--private-key-file" in flags(each, hidden=False)}
-    assert {path for path in signing if not path.startswith("miner ")} <= {*NEEDING, *BEGINNING}
+    with_account = {*NEEDING, *BEGINNING, *WITH_OR_WITHOUT}
+    assert {path for path in signing if not path.startswith("miner ")} <= with_account
 
 
 @pytest.mark.parametrize(

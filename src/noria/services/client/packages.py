@@ -16,6 +16,7 @@ from typing import Final
 
 from packaging.requirements import Requirement
 
+from noria.client.files.hashing import refuse_keys
 from noria.hosting.client.declared import declared
 from noria.hosting.client.requirements import TESTS, imports, unmet
 from noria.hosting.version import CannotHost
@@ -65,7 +66,7 @@ def choose_packages(
     try:
         return _Search(own, option).choose(folder, programs)
     except CannotTravel as error:
-        raise CannotHost(f"cannot use the {error.what}: {error.reason}; {error.remedy}") from None
+        raise CannotHost(f"cannot use {error.what}: {error.reason}; {error.remedy}") from None
 
 
 def python_of(path: str, data: bytes) -> list[bytes]:
@@ -183,7 +184,8 @@ class _Search:
 
     def _read_imports(self, path: str, *, is_needed: bool) -> None:
         for top, is_certain in self._imports_of(path):
-            if self._local(top, path):
+            # The script of a job often lies beside the service that shows its results.
+            if self._local(top, path) or (top == "noria" and not is_needed):
                 continue
             providers = [one for one in self._known.values() if top in one.modules]
             if top == "noria":
@@ -222,6 +224,8 @@ class _Search:
                     sent.add(top)
                     files |= source
                     if packages.origin(top) is Origin.OWN:
+                        for path, data in source.items():
+                            refuse_keys(path, data)
                         self._follow(source)
             if size == (len(self._tops), len(self._option)):
                 return found, files, sent

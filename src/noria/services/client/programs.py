@@ -116,6 +116,10 @@ class Programs:
         words = list(line)
         if not words:
             raise CannotHost("name the server after --, such as: -- streamlit run app.py")
+        try:
+            "".join(words).encode()
+        except UnicodeError:
+            raise CannotHost("the command is not UTF-8") from None
         first = words[0]
         if OPERATORS.intersection(words) or " " in first:
             raise CannotHost(

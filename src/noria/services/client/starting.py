@@ -20,6 +20,8 @@ TAKEOVER_SECONDS: Final = 150.0
 STOPPED_SECONDS: Final = 10.0
 INSTALL_SECONDS: Final = 3_900.0
 REPORT_SECONDS: Final = 3.0
+USUAL_SECONDS: Final = 20.0
+"""A server without a port needs no explanation for this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,8 @@ async def await_port(hosts: ServiceHosts, number: int, report: Say) -> Failure |
             return wait.failure
         status = standing.running
         line = status.reason if status and status.reason and status.version == number else wait.kind
+        if wait.kind == "starting" and spent[wait.kind] < USUAL_SECONDS:
+            line = "starting the server"
         if line != told and (not told or now > told_at + REPORT_SECONDS):
             report(f"version {number}: {line:.500}")
             told = line
