@@ -21,6 +21,7 @@ from noria.services.settings import Command, ServiceSettings
 
 BATCH_BYTES_MAX: Final = 4 * MEBIBYTE
 OUTPUT_BYTES_MAX: Final = MEBIBYTE
+EARLIER_MAX: Final = 7
 _ENVELOPE_BYTES: Final = 64 << 10
 
 _Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
@@ -181,7 +182,7 @@ class GetLeft(_Message, frozen=True):
     """The owner: the data that this host has set aside. The answer is `Left`."""
 
 
-class Left(_Message, frozen=True):
+class Aside(_Message, frozen=True):
     """A state, the owner's encoded update on whose version it lies, and the Unix time of its setting aside.
 
     The host gives their chunks by hosting's protocol.
@@ -190,6 +191,12 @@ class Left(_Message, frozen=True):
     update: Annotated[bytes, Meta(max_length=256)]
     state: Word
     time: Number
+
+
+class Left(Aside, frozen=True):
+    """What a host has set aside last, and before that in the same week, newest first."""
+
+    earlier: Annotated[tuple[Aside, ...], Meta(max_length=EARLIER_MAX)] = ()
 
 
 ServiceBody: TypeAlias = AskConsent | GetService | Push | Pull | Exec | TakeCopy | Prepare | GetLeft

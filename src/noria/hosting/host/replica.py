@@ -111,10 +111,10 @@ class Replica:
         self.payable: Certificate | None = None
         self.heads: dict[Hash32, tuple[Certificate, float]] = {}
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
-        # Leases must also expire while the machine sleeps.
         self._kept = decode(store.record("kept") or encode({}), dict[BlobId, int])
         """Further folders that must stay, each with the Unix time until which."""
         self._silent_until = 0.0
+        # Leases must also expire while the machine sleeps.
         self._epoch = time.time() - uptime_seconds()
         self._member = Member(
             tools.key, tools.timing, decode(saved, Record) if saved else None, self._epoch + uptime_seconds()
@@ -418,9 +418,9 @@ class Replica:
         self.record = record = self._member.record
         for each in filter(None, (record.entry.certificate if record.entry else None, record.confirmed)):
             self.heads[each.head.hash] = each, loop_time()
-        if record.entry and _is_service(record.entry.head.roots):
-            # A takeover loses data, so a local network's short timeouts would do harm.
-            self._member.use_timing(self._tools.service_timing)
+        # A service's takeover loses data, so a local network's short timeouts would do harm.
+        is_service = record.entry is not None and _is_service(record.entry.head.roots)
+        self._member.use_timing(self._tools.service_timing if is_service else self._tools.timing)
         if record.confirmed and self._tools.key.address in record.confirmed.head.members:
             self.payable = record.confirmed
         if self.roots.update and not (self._versions and self._versions[0].encode() == self.roots.update):

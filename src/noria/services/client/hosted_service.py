@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from noria.bindings.members import is_member
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
@@ -26,7 +25,7 @@ from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.disk.storage_faults import writing
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_duration, format_time
 from noria.primitives.types import Address
@@ -34,10 +33,10 @@ from noria.services.client.consent import Commands, check_seated, consenting
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
-from noria.services.client.set_aside import fetch_set_aside
+from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.client.starting import await_port
 from noria.services.client.terms import check_terms, promise
-from noria.services.messages import Progress, service_protocol
+from noria.services.messages import Aside, Progress, service_protocol
 from noria.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
@@ -153,9 +152,8 @@ class HostedService:
                 version = self._no_wider(version, await self._version(old, update))
             allowed = await consenting(self._hosts, settings, (), terms.allowed(), old.hosts)
             await self._lease.quote(old.price, allowed)
-            if update:
-                await self._stop(force)
-            await self._hosted.redraw(old, terms, allowed, force=force)
+            async with self._stopped(force) if update else nullcontext():
+                await self._hosted.redraw(old, terms, allowed, force=force)
         else:
             await self._open(terms, settings, ())
         await self._hosted.await_final_draw(at_once)
@@ -169,17 +167,22 @@ class HostedService:
         return await self._hosted.backup(file)
 
     async def backup_from(self, host: Address, file: Path) -> Backup:
-        """Save the data that a former leader has set aside. `restore` accepts the file."""
+        """Save the data that a former leader has set aside. `restore` accepts the file.
+
+        What it had set aside before that goes into the current folder.
+        """
         owner = self._hosted.owner(await self._lease.read())
-        saved = await fetch_set_aside(self._hosts, owner, host, self._report)
+        newest, *earlier = await list_set_aside(self._hosts, host)
+        saved = await fetch_set_aside(owner, host, newest, self._report)
         with writing(file):
             saved.save(file, self._hosted.key)
+        await self._save_here(owner, host, earlier)
         return saved
 
     async def close(self, *, force: bool = False) -> Closing:
         """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
-        await self._stop(force)
-        return await self._hosted.close(force=force)
+        async with self._stopped(force):
+            return await self._hosted.close(force=force)
 
     async def logs(self) -> list[tuple[int, bytes]]:
         """Return the last lines of the server and of its hosts, with their Unix times. Both are untrusted."""
@@ -274,6 +277,19 @@ class HostedService:
         self._report("stopping the server, and copying its data" if stop_seconds else "taking a fresh copy")
         return await self._hosts.take_copy(standing.leader, stop_seconds)
 
+    @asynccontextmanager
+    async def _stopped(self, force: bool) -> AsyncIterator[None]:
+        """Stop the server for a block that ends its hosts' work. If the block fails, the server continues."""
+        await self._stop(force)
+        try:
+            yield
+        except Error:
+            # A shorter stop replaces the long one.
+            standing = await self._hosts.standing()
+            if standing.leader and standing.running:
+                await self._hosts.take_copy(standing.leader, 1)
+            raise
+
     async def _stop(self, force: bool) -> None:
         """Bring all data into a copy or a file, before the hosts delete it."""
         standing = await self._hosts.standing(with_former=True)
@@ -282,25 +298,26 @@ class HostedService:
             await self._save_set_aside(standing.app, host, force)
         if not (problem := await self._copy(Standing(standing.app, seated, standing.faults), STOP_SECONDS)):
             return
-        can_work = standing.running and len(seated) > 1
-        if can_work and not force and await is_member(self._hosts.access, standing.app.owner):
+        if not force:
             raise OperationError(
                 f"no fresh copy: {problem:.500}. Nothing has changed, and --force gives up what was written "
-                "since the last copy"
+                f"since the last copy: first save that copy with `noria app backup {self.name} FILE.tar`"
             )
         await self._warn_of_age(standing, problem)
 
     async def _save_set_aside(self, app: App, host: Address, force: bool) -> None:
         try:
-            saved = await fetch_set_aside(self._hosts, self._hosted.owner(app), host, self._report)
+            await self._save_here(self._hosted.owner(app), host, await list_set_aside(self._hosts, host))
         except HostsFailed as error:
             if not force:
                 raise OperationError(
                     f"{error}; nothing has changed, and --force gives up that data"
                 ) from None
             self._report(f"warning: {error}")
-        else:
-            path = self._hosted.save_here(saved)
+
+    async def _save_here(self, owner: Owner, host: Address, folders: Sequence[Aside]) -> None:
+        for each in folders:
+            path = self._hosted.save_here(await fetch_set_aside(owner, host, each, self._report))
             self._report(f"saved the data that {checksum_address(host)} had set aside in {path}")
 
     async def _warn_of_age(self, standing: Standing, problem: str) -> None:

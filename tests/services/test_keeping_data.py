@@ -1,0 +1,69 @@
+"""Nothing but --force, or a week's time, gives up a service's data."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from noria.hosting.client.owner import Owner
+from noria.hosting.heads import Roots
+from noria.hosting.version import Update
+from noria.primitives.errors import OperationError
+from noria.services import messages as wire
+from noria.services.client import hosted_service
+from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.client.set_aside import fetch_set_aside, list_set_aside
+from noria.services.host import working
+from noria.services.host.decisions import Fit, Origin
+from tests.hosting.chain import OWNER
+from tests.services.host.group import NAME, service_group
+
+A, B, C = (bytes([number]) * 20 for number in range(1, 4))
+
+
+@pytest.mark.parametrize("answering", [(B, C), (A,)], ids=["a silent leader", "a leader alone"])
+async def test_closing_without_a_fresh_copy_needs_force(answering, monkeypatch):
+    app = SimpleNamespace(hosts=(A, B, C), term=SimpleNamespace(members=(A, B, C)))
+    standing = Standing(app, dict.fromkeys(answering, wire.ServiceStatus("standby")), {})
+    hosts = SimpleNamespace(standing=AsyncMock(return_value=standing))
+    monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: hosts)
+    hosted = Mock(close=AsyncMock())
+    hosted.owner().survey = AsyncMock(return_value=SimpleNamespace(confirmed=None))
+    service = hosted_service.HostedService(hosted)
+    with pytest.raises(OperationError, match=r"no fresh copy.*--force"):
+        await service.close()
+    hosted.close.assert_not_called()
+    await service.close(force=True)
+    hosted.close.assert_awaited_once_with(force=True)
+
+
+async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr(working, "sync_data", lambda _: None)
+    lease, first, late, *failed = (bytes([number]) * 32 for number in range(4 + working.PENDING_MAX))
+    update = Update(1, bytes(32), is_native=True).encode()
+    replica = Mock(keep=AsyncMock(), versions=(), roots=Roots(state=late, update=update))
+    replica.record.term.lease = lease
+    replica.store.record.return_value = None
+    data = working.WorkingData(tmp_path, replica, Mock())
+    data.origin = Origin(lease, update, (first, late))
+    for state in failed:
+        await data.note_proposed(state)
+    assert data.fit is Fit.CURRENT
+
+
+@pytest.mark.long
+async def test_a_host_that_sets_data_aside_twice_gives_both(tmp_path):
+    async with service_group(tmp_path) as group:
+        await group.deploy()
+        leader = group.leader
+        empty = group.replica(leader).roots.state
+        for word in ("first", "second"):
+            (group.supervisor().data.path / "word").write_text(word)
+            await group.deploy(state=empty)
+        owner = Owner(group.owner, await group.chain.app(), OWNER)
+        words = []
+        for each in await list_set_aside(ServiceHosts(group.owner, OWNER, NAME), leader):
+            assert each.state in group.replica(leader)._kept
+            saved = await fetch_set_aside(owner, leader, each, pytest.fail)
+            words += [saved.chunks[one.chunks[0]] for one in saved.state.entries if one.path == "app/word"]
+        assert words == [b"second", b"first"]
