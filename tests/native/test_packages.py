@@ -182,6 +182,16 @@ def test_each_wheel_is_installed_once_and_no_other_can_alter_it(tmp_path, publis
         assert (folder / "one.py").read_text() == "VERSION = '1'"
 
 
+def test_a_call_stops_waiting_once_another_has_installed_its_wheel(tmp_path, monkeypatch):
+    monkeypatch.setattr(installer, "POLL_SECONDS", 0.001)
+    packages = Packages(tmp_path / "packages", 1 << 30)
+    wheel = tmp_path / "wheel"
+    with packages._installing:
+        # The first check stands for the other call. A second one would fail.
+        packages._add(wheel, "one==1", pytest.fail, wheel.mkdir)
+    assert wheel.exists()
+
+
 @pytest.mark.long
 def test_a_wheel_is_on_the_disk_before_it_counts_as_installed(tmp_path, publish, monkeypatch):
     publish("one", "1", files={"one/inner/data.bin": "x"})

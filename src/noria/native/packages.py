@@ -194,6 +194,9 @@ class Packages:
         """Make the folder `wheel` at once or not at all, unless another call does so first."""
         while not self._installing.acquire(timeout=POLL_SECONDS):
             check()
+            # The other call takes the lock again at once, for each of its packages.
+            if wheel.exists():
+                return
         try:
             if not wheel.exists():
                 target = self._staging / "target"
