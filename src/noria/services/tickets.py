@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,6 +22,7 @@ _EXPIRY_BYTES: Final = 8
 _ADDRESS_BYTES: Final = 20
 _TICKET_BYTES: Final = _EXPIRY_BYTES + _ADDRESS_BYTES + 65
 TICKET_CHARACTERS: Final = _TICKET_BYTES * 4 // 3
+_TICKET: Final = re.compile(rf"[A-Za-z0-9_-]{{{TICKET_CHARACTERS}}}")
 
 
 class InvalidTicket(Error, ValueError):
@@ -64,12 +66,10 @@ def sign_ticket(key: PrivateKey, audience: Audience, now: float) -> str:
 
 def check_ticket(ticket: str, audience: Audience, now: float) -> Login:
     """Return an untrusted ticket's login, or raise `InvalidTicket`. Anybody can sign one."""
-    try:
-        data = base64.b64decode(ticket[: TICKET_CHARACTERS + 4], b"-_", validate=True)
-    except ValueError:
-        data = b""
-    if len(data) != _TICKET_BYTES:
+    # The decoder would overlook some characters, and a gateway writes a checked ticket into a header.
+    if not _TICKET.fullmatch(ticket):
         raise InvalidTicket("the login is malformed")
+    data = base64.urlsafe_b64decode(ticket)
     expiry = data[:_EXPIRY_BYTES]
     account = Address(data[_EXPIRY_BYTES : _EXPIRY_BYTES + _ADDRESS_BYTES])
     signature = Signature(data[_EXPIRY_BYTES + _ADDRESS_BYTES :])

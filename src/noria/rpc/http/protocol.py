@@ -6,8 +6,9 @@ import asyncio
 from typing import Any, Final
 
 import httptools
+from uvicorn._types import ASGI3Application
 from uvicorn.config import Config
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
 from noria.rpc.http.corked import CorkedTransport
@@ -42,6 +43,7 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         self._max_head_bytes = max_head_bytes
         self._max_request_bytes = max_head_bytes + _CHUNK_OVERHEAD * max_body_bytes
         self._relays = relays
+        self._running: RequestResponseCycle | None = None
         self._in_head = True
         self._head_bytes = 0
         self._heads_in_data = 0
@@ -52,6 +54,25 @@ class BoundedHttpProtocol(HttpToolsProtocol):
         """Start the time limit for the first request's headers."""
         super().connection_made(CorkedTransport(transport, self.loop))
         self._head_since = self.loop.time()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Tell a relay's running request. uvicorn tells only the latest, which may wait behind it."""
+        if self._running is not None and not self._running.response_complete:
+            self._running.disconnected = True
+            self._running.message_event.set()
+        super().connection_lost(exc)
+
+    def handle_websocket_upgrade(self) -> None:
+        """Refuse during a relay's response, which would lose its flow control and never learn of the end."""
+        if self._running is not None and not self._running.response_complete:
+            self.transport.abort()
+        else:
+            super().handle_websocket_upgrade()
+
+    def _start_asgi_task(self, cycle: RequestResponseCycle, app: ASGI3Application) -> None:
+        if self._relays:
+            self._running = cycle
+        super()._start_asgi_task(cycle, app)
 
     def data_received(self, data: bytes) -> None:
         """Feed the parser, and close the connection if the request exceeds a size limit."""

@@ -27,6 +27,7 @@ LINGER_SECONDS: Final = 30.0
 """How long an upload may continue after its complete response."""
 REPLAY_BYTES_MAX: Final = 2 * MIB
 """So much of a body is kept until the response begins, in case the host turns out not to lead."""
+_UPLOADS: Final = ("POST", "PUT", "PATCH")
 
 
 def request_head(arrival: Arrival, headers: Headers) -> bytes:
@@ -51,7 +52,10 @@ class RequestRelay:
             framing.append((b"transfer-encoding", b"chunked"))
         elif arrival.length is not None:
             framing.append((b"content-length", b"%d" % arrival.length))
-        # Without `connection: close`, a server that answers early does not reset the upload's connection.
+        # A simple server would take a body that it does not expect for a second request. Uploads get no
+        # such header, because a server that answers early would then reset their connection.
+        if arrival.has_body and arrival.method not in _UPLOADS:
+            framing.append((b"connection", b"close"))
         self._replay: bytearray | None = bytearray(request_head(arrival, [*arrival.headers, *framing]))
         self._has_all = not arrival.has_body
         self._is_sent = asyncio.Event()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections import OrderedDict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 from urllib.parse import parse_qs
@@ -16,6 +16,7 @@ from noria.hosting.gateway.streams import LOGIN_PATH, OWN_PATHS, PRIVATE_PAGE, A
 from noria.hosting.hosts import Hosts
 from noria.hosting.http_messages import Headers, HttpError
 from noria.hosting.links import Links
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.concurrency.room import Room
 from noria.primitives.types import Hash32
 from noria.services.gateway import login
@@ -25,6 +26,8 @@ from noria.services.gateway.sockets import ROOM_BYTES, relay_websocket
 from noria.services.messages import Opening
 from noria.services.tickets import Audience, InvalidTicket, check_ticket
 
+VERDICT_SECONDS: Final = 60.0
+"""Then the host is asked again, because a public service refuses no request of an expelled member."""
 _KNOWN_MAX: Final = 4_096
 _ORIGIN_CHARACTERS_MAX: Final = 300
 _DENIALS: Final = (401, 403)
@@ -36,6 +39,7 @@ class _Verdict:
 
     is_accepted: bool
     expiry: int
+    given_at: float = field(default_factory=loop_time)
 
 
 class Services:
@@ -106,7 +110,7 @@ class Services:
         """Return the visitor's ticket if it is for this service and gateway, or else nothing."""
         for ticket in reversed(login.tickets_of(arrival)):
             known = self._verdicts.get((arrival.origin, ticket))
-            if known and known.expiry > time.time():
+            if known and known.expiry > time.time() and loop_time() < known.given_at + VERDICT_SECONDS:
                 return ticket
             try:
                 await self._ask_host(arrival, ticket)
