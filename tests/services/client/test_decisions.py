@@ -1,5 +1,6 @@
 """An owner's figures, its choice of hosts, and its judgement of a start, without a network."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -89,6 +90,14 @@ async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
     ]:
         with pytest.raises(HostsFailed, match=words):
             await Scripted({A: script}).execute(["x"], print)
+
+
+async def test_an_interruption_between_two_answers_stops_the_command():
+    service = Scripted({A: [Progress(((1, b"a"),)), Progress()]})
+    task = asyncio.create_task(service.execute(["x"], lambda *_: task.cancel()))
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert [order.stops for order in service.asked] == [False, True]
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from noria.bindings.members import is_member
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed
@@ -121,22 +123,26 @@ class ServiceHosts:
     async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> wire.Progress:
         """Run a command in the server's jail at most once, and pass on its output. Return its end.
 
-        A cancellation stops the command. Raises `HostsFailed`, whose message says whether it may have run.
+        A cancellation or a failure of `show` stops the command.
+        Raises `HostsFailed`, whose message says whether it may have run.
         """
         leader, run = await self._jail()
-        identity = secrets.token_bytes(16)
+        order = wire.Exec(run, secrets.token_bytes(16), tuple(words))
+        try:
+            return await self._follow(leader, order, show)
+        except (asyncio.CancelledError, OSError):
+            await self.ask_all([leader], replace(order, stops=True), wire.Progress)
+            raise
+
+    async def _follow(
+        self, leader: Address, order: wire.Exec, show: Callable[[int, bytes], None]
+    ) -> wire.Progress:
         offset = 0
         may_have_run = False
         heard = time.monotonic()
         while True:
-            order = wire.Exec(run, identity, tuple(words), offset)
             try:
-                progress = await self.ask(leader, order, wire.Progress, CALL_SECONDS)
-            except asyncio.CancelledError:
-                await self.ask_all(
-                    [leader], wire.Exec(run, identity, order.command, offset, True), wire.Progress
-                )
-                raise
+                progress = await self.ask(leader, replace(order, offset=offset), wire.Progress, CALL_SECONDS)
             except FAULTS as error:
                 # The host knows the id, so asking again starts nothing twice.
                 may_have_run |= not isinstance(error, RequestRefused | HostNotReached)
