@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.work import distributions
 from noria.work.distributions import applies, normalised, parse, parse_all, required
 
 MARKERS = [
@@ -63,3 +64,16 @@ def test_any_line_is_a_requirement_or_none(words):
     if requirement := parse("a;" + "".join(words)) or parse("a" + "".join(words)):
         assert applies(requirement, ["b"], [{}]) in (True, False)
         assert requirement.name.startswith("a")
+
+
+def test_a_line_is_parsed_again_after_another_thread_has_disturbed_ast(monkeypatch):
+    real = distributions.Requirement
+    errors = [SystemError("AST constructor recursion depth mismatch")]
+
+    def disturbed(line):
+        if errors:
+            raise errors.pop()
+        return real(line)
+
+    monkeypatch.setattr(distributions, "Requirement", disturbed)
+    assert str(parse.__wrapped__("one==1; os_name == 'nt'")) == 'one==1; os_name == "nt"'

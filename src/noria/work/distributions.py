@@ -27,6 +27,7 @@ COMPILED: Final = (".so", ".pyd", ".dylib")
 MAC_ONLY: Final = re.compile(r"pyobjc(-.+)?|(tensorflow|jax|mlx)-metal|mlx")
 """The distributions that work only on macOS. MLX has builds for Linux, but they need further packages."""
 LINE_CHARACTERS_MAX: Final = 2000
+PARSE_RETRIES: Final = 3
 _VERSIONS: Final = re.compile(r"[(<>=!~][^;]*")
 
 
@@ -50,8 +51,16 @@ def parse(line: str) -> Requirement | None:
         head, separator, marker = line.partition(";")
         for form in line, _VERSIONS.sub("", head) + separator + marker:
             with suppress(InvalidRequirement, RecursionError, SyntaxError, ValueError):
-                return Requirement(form)
+                return _requirement(form)
     return None
+
+
+def _requirement(line: str) -> Requirement:
+    """Parse a line. Markers go through `ast`, which can fail in Python 3.11 while another thread uses it."""
+    for _ in range(PARSE_RETRIES):
+        with suppress(SystemError):
+            return Requirement(line)
+    return Requirement(line)
 
 
 def parse_all(lines: Iterable[str]) -> list[Requirement]:
