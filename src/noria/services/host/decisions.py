@@ -111,7 +111,7 @@ def choose_port(wanted: int, ports: Sequence[int]) -> tuple[int, str]:
     ports = sorted(set(ports))
     names = ", ".join(map(str, ports[:PORTS_NAMED_MAX]))
     if not ports:
-        return 0, "the server has opened no TCP port: its command must start a server that keeps running"
+        return 0, "the server has opened no TCP port yet: it may be slow, or its command starts no server"
     if wanted and wanted not in ports:
         return 0, f"the server listens on {names}, but not on {wanted}: correct --port"
     if not wanted and len(ports) > 1:
