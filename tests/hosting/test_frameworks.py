@@ -154,5 +154,8 @@ async def test_imports_pass_and_each_refusal_names_its_cause(tmp_path: Path) -> 
 async def test_a_compiled_package_is_not_called_missing(tmp_path: Path) -> None:
     python_runtime()
     site = write(tmp_path, {"app.py": "__import__('msgspec')", "requirements.txt": "msgspec"})
-    with pytest.raises(CannotHost, match=r"msgspec is a compiled package, which the sandbox cannot run.*--native -- COMMAND`$"):
+    with pytest.raises(
+        CannotHost,
+        match=r"msgspec is a compiled package, which the sandbox cannot run.*--native -- COMMAND`$",
+    ):
         await try_start(pack(str(site)))

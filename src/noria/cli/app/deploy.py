@@ -75,7 +75,7 @@ class TermsOptions:
 )
 async def deploy(
     *,
-    words: Annotated[
+    target: Annotated[
         list[str],
         typer.Argument(
             metavar="PATH",
@@ -96,9 +96,9 @@ async def deploy(
     The hosts can read all its files and data. An update keeps the state, and a repeated command pays nothing
     twice. Except on a local network, the first version waits until the draw of the hosts is final.
     """
-    wishes = service.wishes(words, entry)
+    wishes = service.wishes(target, entry)
     with interruptible():
-        packed = pack_service(Path(), wishes, env_file) if wishes else pack(words[0], env_file, entry)
+        packed = pack_service(Path(), wishes, env_file) if wishes else pack(target[0], env_file, entry)
     key = keys.key(create=offer.budget is not None)  # Without a budget, it can only update.
     for line in packed.lines:
         note(line)
