@@ -291,7 +291,8 @@ class Supervisor:
                 program.settings,
                 program.variables,
                 installation.folders or (),
-                niceness=machine.settings.niceness,
+                # Visitors wait for a server, so it goes before the miner's jobs.
+                niceness=machine.settings.niceness // 2,
                 storage_bytes=max(machine.settings.storage_bytes, self._repair_bytes),
             )
             self._run = Run(jail, self._may_run, self._charge, self._intervals)
