@@ -71,7 +71,7 @@ from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey, PrivateKey
 from noria.primitives.types import Address, BlsPublicKey
-from noria.services.messages import service_links, service_protocol
+from noria.services.protocol import service_protocol
 from noria.work.folders import compiled_folder
 from noria.work.units.ids import ProgramId
 from noria.work.workers import WorkerPool
@@ -224,6 +224,8 @@ class FullNode:
     @cached_property
     def service_links(self) -> Links:
         """The same for the calls about native services."""
+        from noria.services.messages import service_links
+
         return service_links(self.links)
 
     def announce_rpc(self, port: int) -> None:

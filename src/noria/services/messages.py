@@ -14,15 +14,13 @@ from msgspec import Meta
 
 from noria.hosting.heads import Number, Word
 from noria.hosting.links import Links
-from noria.hosting.protocol import CALL_SECONDS
-from noria.network.config import MEBIBYTE, ProtocolSpec
-from noria.primitives.types import Hash32
+from noria.network.config import MEBIBYTE
+from noria.services.protocol import BATCH_BYTES_MAX, service_protocol
 from noria.services.settings import Command, ServiceSettings
 
-BATCH_BYTES_MAX: Final = 4 * MEBIBYTE
 OUTPUT_BYTES_MAX: Final = MEBIBYTE
 EARLIER_MAX: Final = 7
-_ENVELOPE_BYTES: Final = 64 << 10
+
 
 _Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
 _Session: TypeAlias = Annotated[bytes, Meta(max_length=16)]
@@ -208,13 +206,6 @@ class ServiceCall(_Message, frozen=True):
     name: Annotated[str, Meta(max_length=40)]
     body: ServiceBody
     caller: Annotated[bytes, Meta(max_length=65)] = b""
-
-
-def service_protocol(genesis_root: Hash32) -> ProtocolSpec:
-    """Return the protocol of a chain's services."""
-    name = f"/noria/{genesis_root.hex()[:16]}/service/1"
-    size = BATCH_BYTES_MAX + _ENVELOPE_BYTES
-    return ProtocolSpec(name, size, size, CALL_SECONDS)
 
 
 def service_links(links: Links) -> Links:

@@ -13,7 +13,7 @@ from noria.network.errors import Refusal
 from noria.network.peers import circuit_address
 from noria.network.rate_limit import RateLimit
 from noria.primitives.concurrency.background import loop_time
-from noria.services.messages import Pull, Push, ServiceCall, service_protocol
+from noria.services.messages import Pull, Push, ServiceCall
 from noria.services.pipe import server as limits
 from noria.services.pipe.buffers import HOST_WINDOW_BYTES, QUEUE_BYTES_MAX, WINDOW_BYTES_MAX
 from noria.services.pipe.client import PipeClient
@@ -21,6 +21,7 @@ from noria.services.pipe.frames import Frame, Kind, read_refusal
 from noria.services.pipe.multiplexer import CHANNELS_MAX
 from noria.services.pipe.pacer import Pacer
 from noria.services.pipe.server import PipeServer
+from noria.services.protocol import service_protocol
 from tests.network.relayed import relay_for, start
 from tests.services.pipe.wire import Caller, Wire, echo, exchange, virtually
 

@@ -46,7 +46,7 @@ from noria.services.client.hosted_service import LOSS, by_kind, is_service, open
 from noria.services.client.hosts import ServiceHosts
 from noria.services.client.reaching import reaching
 from noria.services.client.terms import honest_use, promise
-from noria.services.messages import service_protocol
+from noria.services.protocol import service_protocol
 from noria.work.results.decode import printable
 
 app = typer.Typer()

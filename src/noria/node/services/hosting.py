@@ -18,7 +18,7 @@ from noria.primitives.system.limits import total_cores
 from noria.services.host.consent import NO_HOSTING, NO_NATIVE, Consents
 from noria.services.host.intervals import Intervals
 from noria.services.host.server import Services
-from noria.services.messages import service_protocol
+from noria.services.protocol import service_protocol
 from noria.work.runtimes import RuntimeProblem, ensure_installed
 
 if TYPE_CHECKING:

@@ -36,7 +36,8 @@ from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.client.starting import await_port
 from noria.services.client.terms import check_terms, promise
-from noria.services.messages import Aside, Progress, service_protocol
+from noria.services.messages import Aside, Progress
+from noria.services.protocol import service_protocol
 from noria.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId

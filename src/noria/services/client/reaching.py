@@ -9,7 +9,8 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.visiting import open_links
 from noria.hosting.hosts import Hosts
 from noria.services.gateway.services import Services
-from noria.services.messages import service_links, service_protocol
+from noria.services.messages import service_links
+from noria.services.protocol import service_protocol
 
 
 @asynccontextmanager
