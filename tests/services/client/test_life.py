@@ -109,6 +109,9 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     with pytest.raises(urllib.error.HTTPError, match="401") as refused:
         visit(url)
     refused.value.close()
+    back = noria("app", "rollback", "dash", "--to", "1")
+    assert (back.returncode, "the visitors stay limited to members" in back.stderr) == (0, True), back.stderr
+    assert "serving one" in says("app", "exec", "dash", "--", "cat", "app.py")
 
     says("app", "backup", "dash", "dash.tar")
     assert (saved(Path("dash.tar"), "visits"), saved(Path("dash.tar"), "runs")) == (b"xx", b"ran\n")
