@@ -99,7 +99,7 @@ class Supervisor:
         """Return what keeps the service from serving at this moment."""
         replica = self.replica
         now = time.time()
-        self.allowance.follow(replica.app.use // 3 // replica.app.price, replica.roots.start_time, now)
+        self.allowance.follow(replica.app.use // SEATS // replica.app.price, replica.roots.start_time, now)
         facts = Facts(
             may_serve=replica.may_serve,
             is_frozen=replica.app.is_frozen,
