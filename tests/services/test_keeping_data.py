@@ -1,5 +1,6 @@
 """Nothing but --force, or a week's time, gives up a service's data."""
 
+import time
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
@@ -15,6 +16,7 @@ from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.host import working
 from noria.services.host.decisions import Fit, Origin
+from noria.services.jail.data import DataTooLarge
 from tests.hosting.chain import OWNER
 from tests.services.host.group import NAME, service_group
 
@@ -49,6 +51,30 @@ async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path
     for state in failed:
         await data.note_proposed(state)
     assert data.fit is Fit.CURRENT
+
+
+async def test_folders_that_are_too_large_for_a_copy_stay_side_by_side_for_a_week(tmp_path, monkeypatch):
+    replica = Mock(keep=AsyncMock(), roots=Roots())
+    replica.store.record.return_value = None
+    log = Mock()
+    data = working.WorkingData(tmp_path, replica, log)
+    data.scan = AsyncMock(side_effect=DataTooLarge("too large"))
+
+    def words():
+        return [file.read_text() for file in sorted(tmp_path.glob("oversized/*/word"))]
+
+    for word in "abcd":
+        data.path.mkdir()
+        (data.path / "word").write_text(word)
+        data.origin = Origin(bytes(32), b"", (bytes(32),))
+        await data.set_aside()
+    assert words() == ["b", "c", "d"]
+    assert sum("deletes the oldest" in call.args[0] for call in log.remark.call_args_list) == 1
+    now = time.time()
+    for days, left in ((6, ["b", "c", "d"]), (8, [])):
+        monkeypatch.setattr(working, "time", SimpleNamespace(time=lambda days=days: now + days * 86_400))
+        await data.tidy()
+        assert words() == left
 
 
 @pytest.mark.long

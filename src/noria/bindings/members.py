@@ -5,6 +5,7 @@ All functions raise `ChainAccessError` if the chain is unavailable.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
@@ -23,6 +24,12 @@ RETIRE_GAS: Final = 200_000
 async def is_member(access: ChainAccess, account: Address) -> bool:
     """Return whether an account is a member. Without the fork ``native``, none is."""
     return await _accounts(access, "members", [account]) == [account]
+
+
+async def non_members(access: ChainAccess, accounts: Sequence[Address]) -> list[Address]:
+    """Return those of a few accounts that are no members."""
+    members = await _accounts(access, "members", list(accounts)) or ()
+    return [account for account in accounts if account not in members]
 
 
 async def read_members(access: ChainAccess) -> list[Address] | None:

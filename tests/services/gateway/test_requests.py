@@ -296,7 +296,7 @@ async def test_an_expelled_host_gets_no_channel(start, ask, monkeypatch):
     scene.members.remove(FIRST)
     response = await ask(scene.port)
     assert (response.status_code, scene.servers) == (503, {})
-    assert "noria app restore dash" in response.text
+    assert "expelled its host" in response.text
 
 
 async def test_other_applications_keep_their_limits_beside_services(start, ask):

@@ -41,8 +41,8 @@ def test_leaders_together_charge_a_day_the_refill_and_little_for_each_takeover(s
                 allowance.charge(step, now)
                 charged += step
             if kind == "confirm" and allowance.is_due(now):
-                assert allowance.proposal >= confirmed
-                confirmed = allowance.proposal
+                assert allowance.proposal(now) >= confirmed
+                confirmed = allowance.proposal(now)
         assert charged <= SIZE + step + SIZE * (now - START) / DAY + takeovers * (SIZE * 0.02 + step)
 
 
@@ -57,6 +57,17 @@ def test_a_spent_allowance_returns_after_a_hundredth_of_a_day():
         assert allowance.is_spent == is_spent
     allowance.follow(0, 0, START + 9 * DAY)
     assert allowance.is_spent
+
+
+@pytest.mark.parametrize("ahead", [3_600, 30 * DAY])
+def test_a_clock_that_is_set_back_leaves_the_debt_and_not_its_wrong_date(ahead):
+    allowance = Allowance()
+    allowance.follow(SIZE, 0, START + ahead)
+    allowance.charge(SIZE // 2, START + ahead)
+    assert allowance.proposal(START) == START + DAY // 2
+    allowance.follow(SIZE, START + DAY // 2, START)
+    assert not allowance.is_spent
+    assert allowance.proposal(START - ahead) == START + DAY // 2
 
 
 def test_a_lasting_hold_is_told_first_and_hides_no_pause():

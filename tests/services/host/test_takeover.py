@@ -114,6 +114,23 @@ async def test_a_leader_that_cannot_run_steps_down_after_a_copy(tmp_path):
         assert group.reserved[old] == 0
 
 
+@pytest.mark.parametrize("cause", ["an update", "a limit"])
+async def test_a_leader_steps_down_if_a_process_outlives_its_jail(tmp_path, cause):
+    async with service_group(tmp_path, BRISK, replace(FAST, step_down=0.2, restart_max=0.2)) as group:
+        await group.deploy()
+        old = group.leader
+        await group.request("add kept")
+        assert await group.copy() == ""
+        group.supervisor()._run.jail._opened.jail.on_stuck()
+        if cause == "an update":
+            await group.deploy({"page": "two"}, waits=False)
+        else:
+            (group.supervisor().data.path / "large").write_bytes(bytes(70 << 20))
+        await group.until(lambda: group.leader != old)
+        await group.serving()
+        assert await group.request("rows") == ["kept"]
+
+
 async def test_pay_stays_within_the_allowance_across_a_takeover(tmp_path, monkeypatch):
     size = FUEL_PER_CORE_SECOND
     async with service_group(tmp_path, BRISK, use=3 * size * PRICE) as group:

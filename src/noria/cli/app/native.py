@@ -23,6 +23,10 @@ from noria.services.settings import VISITORS
 
 PANEL: Final = "Native services"
 EVERY: Final = "--every"
+NO_SPARE: Final = (
+    ", so none could take over. A host that returns joins at once, but after about ten minutes if it had "
+    "failed within twenty minutes of its last joining"
+)
 
 
 class TwoWordEvery(TyperCommand):
@@ -149,8 +153,7 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
             save = f"`noria app backup {name} FILE.tar --from-host {address}`"
             rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
     for host in expelled:
-        advice = "`noria app backup` and `noria app restore` draw other hosts"
-        rows.append(("expelled", f"{checksum_address(host)} is no member, but has the data: {advice}"))
+        rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))
     return [(label, one_line(text)) for label, text in rows]
 
 

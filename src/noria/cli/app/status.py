@@ -12,7 +12,7 @@ from urllib.parse import quote
 import typer
 
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
-from noria.cli.app.native import service_fields, service_rows
+from noria.cli.app.native import NO_SPARE, service_fields, service_rows
 from noria.cli.app.options import NameArgument
 from noria.cli.shared import render
 from noria.cli.shared.command import command
@@ -72,6 +72,8 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
         rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
     if found.working < 3:
         advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
+        if found.is_native and found.working == 2:
+            advice = NO_SPARE
         warn(f"only {found.working} of three hosts work{advice}")
     fields |= {
         **money_fields(record, found.is_native),

@@ -28,7 +28,7 @@ from noria.hosting.host.rules import Member
 from noria.hosting.host.store import LOG_ENTRY_BYTES_MAX, OLD_CHUNK_SECONDS, AppStore
 from noria.hosting.hub import calls
 from noria.hosting.hub.views import App
-from noria.hosting.links import Links
+from noria.hosting.links import HostNotReached, Links
 from noria.hosting.messages import (
     Body,
     Call,
@@ -61,6 +61,8 @@ NOTES_BYTES_MAX: Final = 32 << 20
 """For the requests in the notes that wait for one host."""
 VERSIONS_KEPT: Final = 5
 STEP_DOWN_SILENCES: Final = 3
+LAST_COPY_SILENCES: Final = 3
+"""How long a service's expelled leader is still heard, so that it can hand over a last copy."""
 FUEL_PER_SECOND: Final = 10**9
 """What a run costs that is ended before it has reported its fuel."""
 OVERDRAFT_MAX: Final = 10 * START_FUEL
@@ -114,6 +116,7 @@ class Replica:
         self._kept = decode(store.record("kept") or encode({}), dict[BlobId, int])
         """Further folders that must stay, each with the Unix time until which."""
         self._silent_until = 0.0
+        self._expelled_at: dict[Address, float] = {}
         # Leases must also expire while the machine sleeps.
         self._epoch = time.time() - uptime_seconds()
         self._member = Member(
@@ -190,6 +193,19 @@ class Replica:
         final_seats = _seats(final, has_strangers) if final and any(final.lease) else None
         self.put(events.View(_seats(app, has_strangers), final_seats))
 
+    def note_expelled(self, hosts: Sequence[Address]) -> None:
+        """Take the seated hosts that are no members of the group."""
+        self._expelled_at = {host: self._expelled_at.get(host, loop_time()) for host in hosts}
+
+    def trusts(self, host: Address | None) -> bool:
+        """Return whether this host exchanges notes and chunks with another. The rules see a partition."""
+        if host not in self.app.hosts:
+            return False
+        if host not in self._expelled_at or not self.is_service:
+            return True
+        patience = LAST_COPY_SILENCES * self._tools.service_timing.silence
+        return host == self.record.term.members[0] and loop_time() < self._expelled_at[host] + patience
+
     def put(self, event: events.Event) -> None:
         """Pass an event to the rules. It is lost if too many wait for the disk."""
         if self.is_seated and self._events.qsize() < EVENTS_MAX:
@@ -259,6 +275,8 @@ class Replica:
 
     async def ask(self, host: Address, body: Body, seconds: float = RUN_SECONDS) -> bytes:
         """Call another host of the application, or raise `TransportError`."""
+        if host in self._expelled_at and not self.trusts(host):
+            raise HostNotReached(f"the group has expelled the host 0x{host.hex()}")
         return await self._tools.links.call(host, Call(self.app.name, body, self._tools.caller), seconds)
 
     async def statuses(self) -> list[Status]:

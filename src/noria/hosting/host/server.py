@@ -83,7 +83,7 @@ class HostServer:
                 raise Refusal("this miner does not host the application")
             caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
             is_owner = caller == replica.app.owner
-            is_host = caller in replica.app.hosts
+            is_host = replica.trusts(caller or None)
             if caller and is_host and isinstance(call.body, wire.Replicate):
                 replica.put(events.Received(caller, wire.decode(call.body.data, events.Note)))
                 return b""

@@ -15,6 +15,7 @@ import structlog
 from noria.bindings.access import CallReverted, ChainAccessError, Head, HistoryAccess
 from noria.bindings.following import on_each_head
 from noria.bindings.market.views import read_rules
+from noria.bindings.members import non_members
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS, Certificate, InvalidCertificate
@@ -155,7 +156,10 @@ class Host:
         self._lost_mark(app_id).unlink(missing_ok=True)
         with suppress(views.NoHosting):
             final = await views.read_app(self._final, app_id)
+        # Only named hosts can have a service.
+        expelled = await non_members(self._access, app.hosts) if app.allowed else []
         replica = self.replicas.get(app_id) or await self._open(app)
+        replica.note_expelled(expelled)
         # To a node that replays old blocks, an earlier lease would look like a reset.
         is_known = is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
         is_seated = is_seated and is_known and self._me in app.hosts

@@ -63,7 +63,9 @@ async def check_seated(
     hosts: ServiceHosts, app: App, settings: ServiceSettings, foreign: Commands, report: Say
 ) -> None:
     """Raise `NoHosts` if a host of an open service could not run a new version."""
-    refusals, faults = await _ask(hosts, app.hosts, settings, foreign)
+    expelled = await hosts.expelled(app)
+    members = [host for host in app.hosts if host not in expelled]
+    refusals, faults = await _ask(hosts, members, settings, foreign)
     if refusals:
         raise NoHosts(
             f"not all hosts can run this version, so nothing has changed: {_listed(refusals)}. "

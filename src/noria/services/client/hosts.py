@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from noria.bindings.members import is_member
+from noria.bindings.members import non_members
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed
 from noria.hosting.hub.views import App
@@ -104,7 +104,7 @@ class ServiceHosts:
 
     async def expelled(self, app: App) -> list[Address]:
         """Return the hosts that are no longer members."""
-        return [host for host in app.hosts if not await is_member(self.access, host)]
+        return await non_members(self.access, app.hosts)
 
     async def take_copy(self, leader: Address, stop_seconds: int) -> str:
         """Have the leader confirm a copy that begins now. Return why it has not, or nothing."""

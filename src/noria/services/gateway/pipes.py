@@ -135,7 +135,7 @@ class Pipes:
             raise _NoLeader("it has no hosts yet")
         leader = app.term.members[0]
         if self._usable(app) is None:
-            await self._check_member(name, leader)
+            await self._check_member(leader)
         # A request that waits here for a dead host's successor has certainly not run.
         try:
             async with asyncio.timeout(_DIAL_SECONDS):
@@ -157,11 +157,10 @@ class Pipes:
         pipe = self._pipes.get(app.name)
         return pipe if pipe and pipe.leads(app) and not pipe.client.is_broken else None
 
-    async def _check_member(self, name: str, leader: Address) -> None:
+    async def _check_member(self, leader: Address) -> None:
         try:
             if not await is_member(self._links.access, leader):
-                advice = f"Its owner can move it with `noria app restore {name}`."
-                raise _NoLeader(f"the group has expelled its host. {advice}")
+                raise _NoLeader("the group has expelled its host, and no other has taken over yet")
         except ChainAccessError as error:
             raise HttpError(503, f"The chain cannot be read: {error}") from None
 
@@ -174,7 +173,7 @@ class Pipes:
                 with suppress(HttpError):
                     if not pipe.leads(await self._hosts.app(name)):
                         return
-                    await self._check_member(name, pipe.leader)
+                    await self._check_member(pipe.leader)
         except _NoLeader:
             return
         finally:

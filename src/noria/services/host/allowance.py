@@ -17,7 +17,7 @@ class Allowance:
     Attributes
     ----------
     full_at
-        When the bucket is whole again, by all that this host knows. It never falls.
+        When the bucket is whole again, by all that this host knows. It falls only with the clock.
     is_spent
         Whether the bucket has run empty, and less than 1 % has returned since.
     """
@@ -27,9 +27,11 @@ class Allowance:
         self.is_spent = False
         self._confirmed = 0
         self._size = 0
+        self._now = 0.0
 
     def follow(self, size: int, confirmed: int, now: float) -> None:
         """Take a day's fuel from the chain, and `full_at` from the confirmed head."""
+        self._follow_clock(now)
         self._size = size
         self._confirmed = confirmed
         self.full_at = max(self.full_at, confirmed)
@@ -37,13 +39,14 @@ class Allowance:
 
     def charge(self, fuel: int, now: float) -> None:
         """Count use. What exceeds the bucket delays its refill."""
+        self._follow_clock(now)
         if fuel and self._size:
             self.full_at = min(max(self.full_at, now) + fuel * DAY / self._size, _TIME_MAX)
         self._judge(now)
 
-    @property
-    def proposal(self) -> int:
-        """The `full_at` of the next snapshot."""
+    def proposal(self, now: float) -> int:
+        """Return the `full_at` of the next snapshot."""
+        self._follow_clock(now)
         return max(math.ceil(self.full_at), self._confirmed)
 
     def is_due(self, now: float) -> bool:
@@ -54,7 +57,14 @@ class Allowance:
         """Return whether it would forget more than 2 %, so that the service must pause."""
         return self._unconfirmed(now) > 2 * STEP_SECONDS
 
+    def _follow_clock(self, now: float) -> None:
+        """Keep the debt when the clock is set back. Else a wrong date would pause all hosts until then."""
+        if now < self._now:
+            self.full_at = max(self.full_at - (self._now - now), self._confirmed)
+        self._now = now
+
     def _unconfirmed(self, now: float) -> float:
+        self._follow_clock(now)
         return self.full_at - max(self._confirmed, now)
 
     def _judge(self, now: float) -> None:

@@ -197,10 +197,10 @@ class Copier:
     async def _propose(self, state: Hash32) -> bool:
         replica = self._replica
         roots = replica.roots
-        snapshot = Snapshot(
-            replica.record.term.hash, roots.state, state, self._allowance.proposal, roots.update
-        )
-        write = Write(int(time.time()), secrets.token_bytes(16), snapshot.signed(self._seat.key))
+        now = time.time()
+        full_at = self._allowance.proposal(now)
+        snapshot = Snapshot(replica.record.term.hash, roots.state, state, full_at, roots.update)
+        write = Write(int(now), secrets.token_bytes(16), snapshot.signed(self._seat.key))
         try:
             async with asyncio.timeout(WRITE_SECONDS):
                 certificate = (await replica.write(write, None)).certificate

@@ -56,6 +56,12 @@ class Run:
         self._ending: asyncio.Task[None] | None = None
         self._guard = asyncio.create_task(self._watch())
 
+    @property
+    def is_stuck(self) -> bool:
+        """Whether closing has failed, so that a process may have survived."""
+        ending = self._ending
+        return ending is not None and ending.done() and (ending.cancelled() or ending.exception() is not None)
+
     async def spawn(self, command: Sequence[str], on_output: Callable[[int, bytes], None]) -> Process:
         """Start a process, or raise `JailPaused` or `MachineFailure`."""
         async with self._lock:

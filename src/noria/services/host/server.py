@@ -114,7 +114,7 @@ class Services:
             if isinstance(call.body, wire.Push | wire.Pull):
                 # The pipes bound their own calls, which are many and long.
                 return await service.door.pipes.answer(request.peer, call.body)
-            is_trusted = caller == replica.app.owner or caller in replica.app.hosts
+            is_trusted = caller == replica.app.owner or replica.trusts(caller)
             with self._places.take(request.peer, (app, is_trusted)):
                 return encode(await self._answer(service.supervisor, call.body, caller))
         except MalformedAppMessage as error:
@@ -127,7 +127,7 @@ class Services:
         is_owner = caller == replica.app.owner
         match body:
             case wire.GetService() if caller:
-                if is_owner or caller in replica.app.hosts or await self._consents.is_member(caller):
+                if is_owner or replica.trusts(caller) or await self._consents.is_member(caller):
                     return supervisor.status()
             case wire.Exec() if is_owner:
                 return await supervisor.commands.answer(body)

@@ -352,7 +352,7 @@ class Supervisor:
     async def _recover(self, error: Exception) -> None:
         """Report a failure, end the jail, and pause before the next attempt."""
         run = self._run
-        if run and run.is_closed and isinstance(run.failure, LimitReached):
+        if run and run.is_closed and not run.is_stuck and isinstance(run.failure, LimitReached):
             return
         is_known = isinstance(error, _KNOWN_ERRORS)
         problem = f"the host has failed: {error if is_known else repr(error)}"[:TEXT_MAX]
@@ -362,7 +362,9 @@ class Supervisor:
         self._problem = problem
         self._backoff.delay(loop_time())
         try:
-            await self._close_jail(is_gentle=False)
+            # A jail with a process that outlives SIGKILL never closes.
+            with suppress(MachineFailure):
+                await self._close_jail(is_gentle=False)
             await self._consider_stepping_down()
         except Exception:
             _log.exception("service_not_recovered", app=self.replica.app.name)
@@ -385,7 +387,7 @@ class Supervisor:
         for host in others:
             with suppress(TransportError, MalformedAppMessage):
                 status = await self.seat.ask(host, GetService(), ServiceStatus)
-                if status.is_ready and status.version == self.readiness.number:
+                if status.is_ready and status.version >= self.readiness.number:
                     await self._take_last_copy()
                     self.log.remark("this host steps down, because another can run the service")
                     self.replica.step_down()

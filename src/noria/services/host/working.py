@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -26,8 +25,11 @@ from noria.work.units.ids import BlobId
 ORIGIN: Final = "service-origin"
 LEFT: Final = "service-left"
 PENDING_MAX: Final = 4
+OVERSIZED_MAX: Final = 3
+"""Each such folder can be as large as a jail's disk."""
 CHUNKS_PER_SAVE: Final = (4 << 20) // CHUNK_BYTES
 """The member's records wait for the same lock, and with them its notes."""
+_DELETES_OLDEST: Final = "this host has set too much data aside this week, and deletes the oldest"
 
 _T = TypeVar("_T")
 
@@ -116,13 +118,7 @@ class WorkingData:
         try:
             found = await self.scan()
         except DataTooLarge as error:
-            await _to_its_end(lambda: remove_data(self._oversized))
-            self.path.rename(self._oversized)
-            self._oversized.with_suffix(".time").touch()
-            self._log.remark(
-                f"this host's newer data cannot be copied ({error}): for a week, the miner's owner finds it"
-                f" in {Path(*self._oversized.parts[-4:])} in the node's folder"
-            )
+            await self._move_oversized(error)
         else:
             known = [replica.roots.state]
             if not is_replaced(origin, replica.app.lease, replica.versions):
@@ -142,17 +138,36 @@ class WorkingData:
             return
         async with self.lock:
             await self._keep(self.origin, self.left)
-            mark = self._oversized.with_suffix(".time")
-            if mark.exists() and time.time() >= mark.stat().st_mtime + KEEP_SECONDS:
-                await _to_its_end(lambda: remove_data(self._oversized))
-                mark.unlink()
+            for moved_at in self._oversized_times():
+                if time.time() >= moved_at + KEEP_SECONDS:
+                    await self._remove_oversized(moved_at)
+
+    async def _move_oversized(self, error: DataTooLarge) -> None:
+        """Keep a folder that the store cannot take. Its new name is the Unix time."""
+        times = self._oversized_times()
+        if len(times) >= OVERSIZED_MAX:
+            self._log.remark(_DELETES_OLDEST)
+            await self._remove_oversized(times[0])
+        self._oversized.mkdir(0o700, exist_ok=True)
+        target = self._oversized / str(max(int(time.time()), *(each + 1 for each in times), 0))
+        self.path.rename(target)
+        self._log.remark(
+            f"this host's newer data cannot be copied ({error}): for a week, the miner's owner finds it"
+            f" in {Path(*target.parts[-5:])} in the node's folder"
+        )
+
+    def _oversized_times(self) -> list[int]:
+        return sorted(int(path.name) for path in self._oversized.glob("*") if path.name.isdecimal())
+
+    async def _remove_oversized(self, moved_at: int) -> None:
+        await _to_its_end(lambda: remove_data(self._oversized / str(moved_at)))
 
     def _earlier(self) -> tuple[Aside, ...]:
         """Return what stays when another folder is set aside."""
         if (left := self.left) is None:
             return ()
         if len(left.earlier) == EARLIER_MAX:
-            self._log.remark("this host has set too much data aside this week, and deletes the oldest")
+            self._log.remark(_DELETES_OLDEST)
         return (Aside(left.update, left.state, left.time), *left.earlier)[:EARLIER_MAX]
 
     async def _remove(self) -> None:
@@ -175,8 +190,8 @@ class WorkingData:
             for each in (left, *left.earlier):
                 roots += Update.decode(each.update).root, each.state
             until = left.time + KEEP_SECONDS
-        with suppress(FileNotFoundError):
-            until = max(until, int(self._oversized.with_suffix(".time").stat().st_mtime) + KEEP_SECONDS)
+        if times := self._oversized_times():
+            until = max(until, times[-1] + KEEP_SECONDS)
             roots.append(self._replica.roots.version)
         if origin is not None:
             roots += Update.decode(origin.update).root, *origin.states
