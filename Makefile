@@ -9,7 +9,7 @@ SHELL := /bin/bash -euo pipefail
 MAKEFLAGS += --no-print-directory --no-builtin-rules
 
 SYSTEM := $(shell uname -sm)
-LINUX_ONLY := bench conformance contract-tools deployment enclave kubernetes multicall portability servers
+LINUX_ONLY := bench conformance contract-tools deployment enclave kubernetes multicall portability real-servers servers
 
 ifeq ($(firstword $(SYSTEM)),Darwin)
 $(foreach goal,$(filter $(LINUX_ONLY),$(MAKECMDGOALS)),$(error `make $(goal)` runs only on Linux))
@@ -58,6 +58,7 @@ STAMPS := build/stamps
 PEERS := build/npm
 DOCS_VENV := build/docs-tools
 NEWEST_VENV := build/newest
+SERVERS_VENV := build/real-servers
 # build/rust exists only if the machine has no recent Rust of its own.
 export PATH := $(CURDIR)/build/rust/bin:$(PATH)
 
@@ -85,7 +86,7 @@ need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1;
 conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
 	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability runtime rust rust-tests science servers soak wheel
+.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability real-servers runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -160,7 +161,7 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, ten times as many random programs, and the checks of portability and deployment
+conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hardhat, viem, Foundry and Aave's oracle, the full Ethereum suites, ten times as many random programs, real servers, and the checks of portability and deployment
 	$(call say,Hardhat$(comma) viem and Foundry on noria dev and on anvil)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_contract_tools.py
 	$(call say,AaveOracle on a feed and on its mirror)
@@ -187,8 +188,13 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave ## Run Hard
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
+	@$(MAKE) real-servers
 	@$(MAKE) portability
 	@$(MAKE) deployment
+
+real-servers: build tools $(STAMPS)/real-servers ## Host Streamlit, Gradio, FastAPI and JupyterLab, and use them in Chromium
+	$(call say,Real servers as native services)
+	@$(BIN)/python -m pytest -q -rfEs -m conformance tests/services/test_real_servers.py
 
 portability: build tools ## Check what can be checked on Linux for macOS, Windows and AArch64
 	@$(call need,qemu-aarch64,install it (Debian: apt install qemu-user))
@@ -234,6 +240,7 @@ lock: tools rust ## Update the lock files after a change of dependencies
 	@$(LOCK) -c requirements-dev.lock pyproject.toml --group build -o requirements-build.lock
 	@$(LOCK) -c requirements-dev.lock --group bench -o requirements-bench.lock
 	@$(LOCK) -c requirements-dev.lock --group docs -o requirements-docs.lock
+	@$(LOCK) -c requirements.lock --group servers -o requirements-servers.lock
 	@$(CARGO) update --quiet
 
 clean: ## Remove everything that was built
@@ -308,6 +315,14 @@ $(STAMPS)/newest: requirements.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
 	@build/cpython/bin/python -m venv --clear --without-pip $(NEWEST_VENV)
 	@$(BIN)/uv pip install -q --python $(NEWEST_VENV) -r $< -c requirements-dev.lock dask ipykernel joblib numpy
 	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(NEWEST_VENV)/lib/python*/site-packages/
+	@touch $@
+
+# A user's environment with Noria and four servers. `deploy` sends the versions that it finds there.
+$(STAMPS)/real-servers: requirements.lock requirements-servers.lock $(STAMPS)/dev $(STAMPS)/extension
+	$(call say,Streamlit$(comma) Gradio$(comma) FastAPI and JupyterLab)
+	@$(BIN)/python -m venv --clear $(SERVERS_VENV)
+	@$(BIN)/uv pip install -q --python $(SERVERS_VENV) -r requirements.lock -r requirements-servers.lock
+	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(SERVERS_VENV)/lib/python*/site-packages/
 	@touch $@
 
 # The baselines of hosting, and their load generator.

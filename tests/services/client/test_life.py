@@ -1,12 +1,16 @@
-"""One service on a real network of three, from its deployment to its closing."""
+"""A service's commands on a real network of three."""
 
 import json
+import os
+import signal
 import tarfile
 import urllib.request
 from pathlib import Path
 
 import pytest
 
+from noria.node.devnet import processes
+from noria.node.devnet.layout import load_network
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 from tests.node.networks import wait_for
@@ -82,6 +86,7 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     assert "30 days need" in fails(*new, "--budget", "30 NOR", *COMMAND)
     refusal = fails(*new, "--budget", "2000 NOR", "--", "no-such-server")
     assert refusal.count("has no command 'no-such-server'") == 3
+    assert "pass --visitors owner" in fails(*new, "--budget", "2000 NOR", "--", "jupyter", "lab")
     assert "no applications" in says("app", "list")
 
     first = json.loads(says(*new, "--budget", "2000 NOR", "--json", *COMMAND))
@@ -119,3 +124,45 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     assert "dash is closed" in says("app", "close", "dash", "--no-wait")
     [last] = Path().glob("dash-*.tar")
     assert saved(last, "runs") == b"ran\nlast\n"
+
+
+def test_a_dead_hosts_newer_data_is_saved_and_restored_with_a_package_that_no_index_has(
+    network, tmp_path, monkeypatch
+):
+    (tmp_path / "library/greetings").mkdir(parents=True)
+    (tmp_path / "library/greetings/__init__.py").write_text("WORD = 'sent'")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "library"))
+    Path(".env").write_text("WORD=hello")
+    Path("app.py").write_text("import greetings\n" + SERVER.replace("VERSION", "{greetings.WORD}", 1))
+    # The fork server would not read the new path.
+    first = noria(*DEPLOY, "--visitors", "public", "--budget", "2000 NOR", "--json", *COMMAND, stdin="\n")
+    assert first.returncode == 0, first.stderr
+    assert "sent as source, because miners cannot install them: greetings" in first.stderr
+    assert visit(json.loads(first.stdout)["url"]) == "hello sent"
+    says("app", "exec", "dash", "--", "true")
+
+    def service():
+        return json.loads(says("app", "status", "dash", "--json"))["service"]
+
+    nodes = load_network(tmp_path / "NORIA_NODE")
+    old = service()["running_host"]
+    [node] = [each for each in nodes.nodes if each.address.lower() == old.lower()]
+    other = next(each for each in nodes.nodes if each != node)
+    monkeypatch.setenv("NORIA_NODE", other.rpc_url)
+    pid = processes.running(nodes, node)
+    os.kill(pid, signal.SIGSTOP)
+    # A visitor's write could be copied before the host dies.
+    [folder] = Path(nodes.folder).glob(f"{node.name}/**/services/*/data")
+    (folder / "newer").write_text("uncopied")
+    os.kill(pid, signal.SIGKILL)
+    wait_for("a takeover", lambda: service()["phase"] == "running", 120, pause=1)
+    assert "none could take over" in noria("app", "status", "dash").stderr
+    assert "newer" not in says("app", "exec", "dash", "--", "ls")
+
+    processes.start_nodes(nodes, [node])
+    wait_for("data is set aside", lambda: f"--from-host {old}" in says("app", "status", "dash"), 120, pause=1)
+    says("app", "backup", "dash", "newer.tar", "--from-host", old)
+    assert (saved(Path("newer.tar"), "visits"), saved(Path("newer.tar"), "newer")) == (b"x", b"uncopied")
+    says("app", "restore", "dash", "newer.tar", "--now")
+    assert says("app", "exec", "dash", "--", "cat", "newer") == "uncopied"
+    assert says("app", "get", "dash", "/") == "hello sent"
