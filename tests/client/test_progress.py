@@ -6,6 +6,7 @@ import re
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from noria.client import progress
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files import hashing
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, is_wanted
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.units.ids import BlobId, blob_id
@@ -71,6 +73,24 @@ def test_calls_and_fuel_are_shown_until_all_are_done() -> None:
     assert "4/4, 16 G fuel" in written.getvalue()
     assert written.getvalue().endswith("\x1b[?25h"), "the cursor is back"
     bar.stop()
+
+
+@pytest.mark.usefixtures("hasty")
+def test_cancelled_calls_end_the_bar_without_filling_it() -> None:
+    console, written = terminal()
+    counter = CallCounter()
+    futures = [Future(), Future(), Future()]
+    counter.expect(len(futures))
+    for future in futures:
+        counter.end_with(future, 1)
+    bar = ProgressBar(lambda: ProgressState(counter.ended, 3, 0, None, cancelled=counter.cancelled), console)
+    bar.start()
+    until(lambda: "0/3" in written.getvalue())
+    futures[0].cancel()
+    futures[1].set_result(None)
+    futures[2].cancel()
+    until(lambda: not is_shown())
+    assert re.findall(r"\d/\d", written.getvalue())[-1] == "1/3"
 
 
 @pytest.mark.usefixtures("hasty")

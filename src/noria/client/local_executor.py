@@ -376,7 +376,13 @@ class LocalExecutor(Executor):
 def _progress_reader(counter: CallCounter, pool: WorkerPool) -> Callable[[], ProgressState]:
     def read_state() -> ProgressState:
         return ProgressState(
-            counter.ended, counter.expected, pool.stats().fuel, pool.loading(), "", counter.reading
+            counter.ended,
+            counter.expected,
+            pool.stats().fuel,
+            pool.loading(),
+            "",
+            counter.reading,
+            counter.cancelled,
         )
 
     return read_state

@@ -46,6 +46,8 @@ class ProgressState:
         Status text shown in place of the fuel, if not empty.
     reading
         Bytes of the user's files that are hashed, and their total; None if no file is being read.
+    cancelled
+        How many of the `done` calls were cancelled, or left to a detached job.
     """
 
     done: int
@@ -54,6 +56,7 @@ class ProgressState:
     loading: Loading | None
     note: str = ""
     reading: tuple[int, int] | None = None
+    cancelled: int = 0
 
 
 def is_wanted(console: Console) -> bool:
@@ -148,7 +151,7 @@ class ProgressBar:
                 snapshot = self._read_state()
                 loading = Loading("reading", *snapshot.reading) if snapshot.reading else snapshot.loading
                 runtime = self._show_loading(bar, runtime, loading)
-                done = snapshot.done - begin.done
+                done = snapshot.done - begin.done - (snapshot.cancelled - begin.cancelled)
                 total = snapshot.total - begin.done
                 bar.update(
                     calls,

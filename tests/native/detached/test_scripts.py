@@ -114,10 +114,15 @@ def test_a_program_leaves_and_a_changed_function_replaces_its_calls():
     assert (again.job.id, again.job.state, again.stats().done) == (executor.job.id, "closing", 3)
 
 
-def test_collecting_says_what_the_job_has_cost():
-    with script("0.3", "dies") as first:
+def test_collecting_says_what_has_failed_and_what_the_job_has_cost():
+    Path("sweep.py").write_text(SCRIPT.replace("return number * number", "return 1 / (number - 5)"))
+    with script("1", "dies") as first:
         assert first.wait() == -signal.SIGKILL, first.stderr.read()
-    assert re.search(r"job \d+ has cost [\d.]+ NOR", output("job collect sweep --wait"))
+    said = output("job collect sweep --wait")
+    assert re.search(r"job \d+ has cost [\d.]+ NOR", said)
+    assert "1 of them failed" in said
+    assert "run the script again" in said
+    assert answer("job collect sweep")["failed_attempts"] == 1
 
 
 def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():

@@ -23,6 +23,7 @@ from noria import (
 )
 from noria.native.client.local import LocalJob
 from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.retries.series import AttemptSeries
 from tests.native.jails import require_jail
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.* wrote its checkpoint")]
@@ -166,7 +167,20 @@ def test_a_time_limit_without_progress_ends_the_retries():
         future = executor.submit_command(["sh", "-c", "echo same > new; mv new state; sleep 100"])
     with pytest.raises(OutOfFuel, match="save 'state' more often"):
         future.result()
-    assert future.attempts == 2
+    assert future.attempts == 3
+
+
+@pytest.mark.long
+def test_one_attempt_without_progress_does_not_end_the_retries(monkeypatch):
+    def lose_every_other(series, result):
+        return None if series.record.ended in (0, 2) else new_checkpoint(series, result)
+
+    new_checkpoint = AttemptSeries._new_checkpoint
+    monkeypatch.setattr(AttemptSeries, "_new_checkpoint", lose_every_other)
+    script = "grep -sx xx state && exit; printf x | cat - state > new; mv new state; sleep 100"
+    with local(retries=9, checkpoint="state", time_limit=2) as executor:
+        future = executor.submit_command(["sh", "-c", script])
+    assert (future.exception(), future.attempts) == (None, 5)
 
 
 def test_a_result_that_cannot_travel_is_not_computed_again():

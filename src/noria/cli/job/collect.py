@@ -60,6 +60,10 @@ def _report(found: Collection) -> Output:
 
     view = found.view
     lines = [f"results: {found.fetched:,} fetched, {found.saved:,} not yet read by the script"]
+    if found.failures:
+        lines.append(f"{found.failures:,} of them failed or reached a limit: the script retries, or raises")
+    if not found.remaining:
+        lines.append("no call is at a miner: run the script again, which also sends any calls that are left")
     if int(view.spent):
         lines.append(f"job {view.job} has cost {short_amount(int(view.spent))}")
     if view.failed:
@@ -71,6 +75,7 @@ def _report(found: Collection) -> Output:
         "saved": found.saved,
         "remaining": found.remaining,
         "failed": view.failed,
+        "failed_attempts": found.failures,
         "spent_wei": view.spent,
     }
     failure = OperationError(". ".join(found.absences)) if found.absences else None

@@ -71,5 +71,11 @@ class JobLifetime:
 def _progress(counter: CallCounter, job: Job) -> ProgressState:
     view = job.view()
     return ProgressState(
-        counter.ended, counter.expected, view.fuel, None, progress_note(view), counter.reading
+        counter.ended,
+        counter.expected,
+        view.fuel,
+        None,
+        progress_note(view),
+        counter.reading,
+        counter.cancelled,
     )

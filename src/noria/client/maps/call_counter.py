@@ -9,13 +9,18 @@ from typing import Any
 
 
 class CallCounter:
-    """A thread-safe counter of calls. `reading` holds the bytes of files that are hashed, and their total."""
+    """A thread-safe counter of calls.
+
+    `cancelled` counts those of the `ended` calls that nobody waits for. `reading` holds the bytes of files
+    that are hashed, and their total.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._indices = itertools.count()
         self.expected = 0
         self.ended = 0
+        self.cancelled = 0
         self.reading: tuple[int, int] | None = None
 
     def next_index(self) -> int:
@@ -33,11 +38,12 @@ class CallCounter:
             self.expected += (done < total) - (self.reading is not None)
             self.reading = (done, total) if done < total else None
 
-    def end(self, calls: int) -> None:
+    def end(self, calls: int, *, is_cancelled: bool = False) -> None:
         """Count calls that have ended."""
         with self._lock:
+            self.cancelled += calls if is_cancelled else 0
             self.ended += calls
 
     def end_with(self, future: Future[Any], calls: int) -> None:
         """Count calls as ended once a future is done."""
-        future.add_done_callback(lambda _: self.end(calls))
+        future.add_done_callback(lambda done: self.end(calls, is_cancelled=done.cancelled()))

@@ -316,8 +316,12 @@ def shortfalls(view: JobView) -> list[str]:
         )
     unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.assignments)
     if view.is_native and view.state == "closing" and unanswered:
-        cause = "which was prepaid, until the refund" if view.detached else "for results that did not arrive"
-        lines.append(f"miners may charge {_money(str(unanswered))} more, {cause}")
+        amount = _money(str(unanswered))
+        lines.append(
+            f"until the refund, a dishonest miner could take prepayments, which total {amount}"
+            if view.detached and not view.detached.calls
+            else f"miners may charge {amount} more, for results that did not arrive"
+        )
     if view.detached and int(view.detached.earlier):
         lines.append(f"the folder's earlier detached jobs have cost {_money(view.detached.earlier)}")
     return lines

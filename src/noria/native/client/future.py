@@ -56,8 +56,8 @@ FAILURES: Final = {
     ),
 }
 STUCK: Final = (
-    "{name} reached its time limit of {seconds:,} s without a new complete checkpoint, so a retry would get "
-    "no further: save {checkpoint!r} more often, or raise time_limit (--time-limit)"
+    "{name} reached its time limit of {seconds:,} s without a new complete checkpoint: save "
+    "{checkpoint!r} more often, or raise time_limit (--time-limit)"
 )
 
 
@@ -247,7 +247,7 @@ class NativeFuture(NetworkFuture[T]):
             stated = split_result(outcome.status, outcome.output)[0]
             reason = printable(stated[:REASON_BYTES].decode(errors="replace"))
             words = FAILURES.get(outcome.status, "{name} failed: {reason}")
-            if self.series is not None and self.series.is_stuck:
+            if self.series is not None and self.series.stalls:
                 words = STUCK
             message = words.format(
                 name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint

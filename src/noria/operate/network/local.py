@@ -97,7 +97,7 @@ def start_network(
     """
     network = _launch(folder, options, report)
     for node in network.nodes:
-        report("note", f"{node.name} started: RPC {node.rpc_url}, log {network.log(node)}")
+        report("note", f"{node.name} is running: RPC {node.rpc_url}, log {network.log(node)}")
     if network.has_simulated_enclaves:
         report("note", SIMULATED_NETWORK)
     if options.settings.get("oracle") and until is not Until.PANEL:

@@ -33,8 +33,9 @@ from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
+from noria.work.results.decode import has_raised
 from noria.work.units.ids import BlobId, blob_id
-from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
+from noria.work.units.receipts import Receipt, ReceiptError, Status, decode_receipt
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -332,6 +333,11 @@ class OrderBook:
     def result_count(self) -> int:
         """Return the number of results that no script has taken."""
         return int(self._database.query("select count(*) from results")[0][0])
+
+    def failure_count(self) -> int:
+        """Return how many of these results are exceptions, crashes or reached limits."""
+        results = (self.result(nonce) for (nonce,) in self._database.query("select nonce from results"))
+        return sum(each.status != Status.OK or has_raised(each.output[4:32]) for each in results if each)
 
     def result(self, nonce: bytes) -> NativeResult | None:
         """Return a collected result. Its `release` deletes it."""

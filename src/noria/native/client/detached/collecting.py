@@ -29,6 +29,8 @@ class Collection:
     ----------
     fetched, saved, remaining
         The new results, all results that wait for the script, and the calls that are still at miners.
+    failures
+        How many of the saved results are failed attempts.
     view
         The job's last snapshot.
     absences
@@ -38,6 +40,7 @@ class Collection:
     fetched: int
     saved: int
     remaining: int
+    failures: int
     view: JobView
     absences: list[str]
 
@@ -81,9 +84,8 @@ def collect(
             thread.close(wait=True, cancel_queued=False, stop_running=False)
         with closing(OrderBook(folder.private / BOOK)) as book:
             saved = book.result_count()
-            return Collection(
-                saved - before, saved, sum(book.order_counts().values()), thread.view(), absences
-            )
+            remaining = sum(book.order_counts().values())
+            return Collection(saved - before, saved, remaining, book.failure_count(), thread.view(), absences)
 
 
 def _prepare(folder: ResumeFolder, forgotten: Sequence[Address]) -> tuple[JobRecord, int]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
     from noria.native.client.local import LocalJob
     from noria.native.client.thread import NativeJobThread
 
+STALLS_MAX: Final = 2
+"""One attempt without progress may have met a busy machine, or a slow start."""
+
 
 @dataclass(slots=True, eq=False)
 class AttemptSeries:
@@ -40,8 +43,8 @@ class AttemptSeries:
         The header, the rest of the input, and the user's files.
     kind, label, is_next, retry_of
         See `WorkUnit`.
-    is_stuck
-        Whether the last attempt has reached its time limit without a new checkpoint.
+    stalls
+        How many attempts in a row have reached their time limit without a new checkpoint.
     """
 
     job: NativeJobThread | LocalJob
@@ -54,7 +57,7 @@ class AttemptSeries:
     label: str
     is_next: bool = False
     retry_of: Receipt | None = None
-    is_stuck: bool = False
+    stalls: int = 0
 
     def order(self, future: NativeFuture[Any], *, is_bounded: bool = True) -> None:
         """Queue the next attempt. See `JobThread.add`."""
@@ -99,8 +102,9 @@ class AttemptSeries:
             If this machine cannot store them.
         """
         checkpoint = self._new_checkpoint(result)
-        self.is_stuck = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
-        is_due = self.record.retried < self.retries and not self.is_stuck and _may_pass(result)
+        is_stalled = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
+        self.stalls = self.stalls + 1 if is_stalled else 0
+        is_due = self.record.retried < self.retries and self.stalls < STALLS_MAX and _may_pass(result)
         self.record.note_failure(checkpoint, result.log, is_final=not is_due)
         self.retry_of = result.replicas[0].receipt if result.replicas else None
         return is_due
