@@ -303,9 +303,9 @@ async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing
     await until(lambda: not group.sides()[0].units)
     group.finish()
     async with group.client(collects=True) as client:
-        await client.until(lambda: client.runner.is_idle)
-    assert "4 of its calls have no result" in group.warnings[0]
-    assert (await group.charged(), len(group.machines[0].runs), len(group.budgets)) == (0, 1, 1)
+        await client.until(lambda: client.book.result_count() == 1)
+    assert "3 of its calls have no result" in group.warnings[0]
+    assert await group.charged() == len(group.machines[0].runs) == 1
 
 
 async def test_a_call_that_runs_at_the_deadline_goes_on_for_the_next_job(group):

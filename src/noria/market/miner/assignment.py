@@ -96,8 +96,6 @@ class Assignment:
         Whether the contracts followed the fork ``wages`` when the miner last read the assignment.
     closing
         Whether the job is over, so that no further unit runs or is released.
-    is_called_off
-        Whether the requester has cancelled a detached job, so that no later job wants its running calls.
     problem
         The reason why work is suspended although the job continues; normally empty.
     paid, credited
@@ -139,7 +137,6 @@ class Assignment:
         self.is_canonical = True
         self.has_wages = False
         self.closing = False
-        self.is_called_off = False
         self.problem = ""
         self.flush = False
         self.unreleased_max = UNRELEASED_MAX

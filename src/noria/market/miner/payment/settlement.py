@@ -169,8 +169,6 @@ class Settler:
         assignment.job = job
         assignment.on_chain = on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
-            # Only a cancellation closes a detached job early, and its caps begin at zero.
-            assignment.is_called_off = head.timestamp < job.deadline and not job.share
             assignment.closing = True
         if on_chain.next_index > record.next_index:
             # The journal is out of date: the chain has receipts that it lacks.
