@@ -1,15 +1,18 @@
 """What a call's failed attempts leave to a later process."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from noria.native.client.retries import record as records
 from noria.native.client.retries.record import STATE, AttemptRecord
+from noria.native.client.retries.series import AttemptSeries
 from noria.native.outputs import spooled
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
 from tests.cli.command import assert_one_line_error, noria
 from tests.native.jails import require_jail
 
@@ -54,6 +57,17 @@ def test_a_failed_write_keeps_the_nonce_together_with_its_checkpoint(monkeypatch
         record.note_failure(returned(b"new"), is_final=False)
     later = AttemptRecord(PLACE, b"seed")
     assert (later.nonce, later.path.read_bytes()) == (nonce, b"old")
+
+
+def test_attempts_without_progress_count_across_processes():
+    call = SimpleNamespace(checkpoint="state")
+    stalled = SimpleNamespace(status=Status.OUT_OF_FUEL, files=None, log=b"", replicas=())
+
+    def is_retried():
+        series = AttemptSeries(None, AttemptRecord(PLACE, b"seed"), 20, call, (), None, None, "")
+        return series.note_failure(stalled)
+
+    assert [is_retried() for _ in range(4)] == [True, False, True, False]
 
 
 def test_a_truncated_record_is_named():

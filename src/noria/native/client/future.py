@@ -247,7 +247,7 @@ class NativeFuture(NetworkFuture[T]):
             stated = split_result(outcome.status, outcome.output)[0]
             reason = printable(stated[:REASON_BYTES].decode(errors="replace"))
             words = FAILURES.get(outcome.status, "{name} failed: {reason}")
-            if self.series is not None and self.series.stalls:
+            if self.series is not None and self.series.is_stuck:
                 words = STUCK
             message = words.format(
                 name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint

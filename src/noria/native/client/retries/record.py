@@ -30,6 +30,7 @@ class _State(msgspec.Struct, frozen=True):
     retried: int
     manifest: bytes
     reports: bytes
+    stalls: int = 0
 
 
 class AttemptRecord:
@@ -51,6 +52,8 @@ class AttemptRecord:
         The number of failed attempts, including those of earlier processes.
     retried
         The retries that the call has used. A final failure resets it, so that a new run has them all.
+    stalls
+        How many of the last retries in a row came after a time limit without a new checkpoint.
     checkpoint, path
         A folder with the latest checkpoint as its only file, and where that lies; None if there is none.
     reports
@@ -68,6 +71,7 @@ class AttemptRecord:
         self.is_resumable = seed is not None
         self.ended = 0
         self.retried = 0
+        self.stalls = 0
         self.checkpoint: FolderSource | None = None
         self.path: Path | None = None
         self.reports = b""
@@ -81,7 +85,9 @@ class AttemptRecord:
             return self._seed
         return hashlib.sha256(self._seed + self.ended.to_bytes(8, "little")).digest()
 
-    def note_failure(self, checkpoint: FolderSource | None, log: bytes = b"", *, is_final: bool) -> None:
+    def note_failure(
+        self, checkpoint: FolderSource | None, log: bytes = b"", *, is_final: bool, stalls: int = 0
+    ) -> None:
         """Count a paid attempt and take its new checkpoint, both or neither, or raise `OSError`."""
         if self._folder is not None and not self._folder.exists():
             _make_folder(self._folder)
@@ -91,6 +97,7 @@ class AttemptRecord:
             self.reports = only_reports(self.reports + log)
         self.ended += 1
         self.retried = 0 if is_final else self.retried + 1
+        self.stalls = 0 if is_final else stalls
         self._store(former)
 
     def note_success(self) -> None:
@@ -101,6 +108,7 @@ class AttemptRecord:
         self.checkpoint = None
         self.path = None
         self.retried = 0
+        self.stalls = 0
         with suppress(OSError):
             self._store(former)
 
@@ -116,6 +124,7 @@ class AttemptRecord:
             return
         self.ended = state.ended
         self.retried = state.retried
+        self.stalls = state.stalls
         if listed is not None and (path := folder / (PREFIX + listed.id.hex())).exists():
             self._use(listed, path)
             self.reports = state.reports
@@ -141,7 +150,7 @@ class AttemptRecord:
         files = [] if former is None else [former]
         if self._folder is not None:
             manifest = b"" if self.checkpoint is None else self.checkpoint.folder.manifest
-            state = _State(self._seed, self.ended, self.retried, manifest, self.reports)
+            state = _State(self._seed, self.ended, self.retried, manifest, self.reports, self.stalls)
             write_atomically(self._folder / STATE, msgspec.msgpack.encode(state), sync="folder", mode=0o600)
             # This includes what a killed process has left.
             files = list(self._folder.glob(f"*{PREFIX}*"))

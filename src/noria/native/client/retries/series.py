@@ -43,8 +43,8 @@ class AttemptSeries:
         The header, the rest of the input, and the user's files.
     kind, label, is_next, retry_of
         See `WorkUnit`.
-    stalls
-        How many attempts in a row have reached their time limit without a new checkpoint.
+    is_stuck
+        Whether the last attempt has reached its time limit without a new checkpoint.
     """
 
     job: NativeJobThread | LocalJob
@@ -57,7 +57,7 @@ class AttemptSeries:
     label: str
     is_next: bool = False
     retry_of: Receipt | None = None
-    stalls: int = 0
+    is_stuck: bool = False
 
     def order(self, future: NativeFuture[Any], *, is_bounded: bool = True) -> None:
         """Queue the next attempt. See `JobThread.add`."""
@@ -102,10 +102,10 @@ class AttemptSeries:
             If this machine cannot store them.
         """
         checkpoint = self._new_checkpoint(result)
-        is_stalled = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
-        self.stalls = self.stalls + 1 if is_stalled else 0
-        is_due = self.record.retried < self.retries and self.stalls < STALLS_MAX and _may_pass(result)
-        self.record.note_failure(checkpoint, result.log, is_final=not is_due)
+        self.is_stuck = bool(self.call.checkpoint) and result.status == Status.OUT_OF_FUEL and not checkpoint
+        stalls = self.record.stalls + 1 if self.is_stuck else 0
+        is_due = self.record.retried < self.retries and stalls < STALLS_MAX and _may_pass(result)
+        self.record.note_failure(checkpoint, result.log, is_final=not is_due, stalls=stalls)
         self.retry_of = result.replicas[0].receipt if result.replicas else None
         return is_due
 
