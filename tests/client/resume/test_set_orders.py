@@ -8,13 +8,14 @@ import subprocess
 import sys
 from dataclasses import dataclass
 from fractions import Fraction
+from pathlib import Path
 
 import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria import NativeExecutor
+from noria import NativeExecutor, RunChanged
 from noria.client.resume.legends import Legend
 from noria.native.client.backend import NativeCalls
 from noria.native.client.image.origins import Origins
@@ -147,3 +148,29 @@ def test_only_the_calls_whose_set_has_another_order_run_again(capsys):
     assert (
         "reused 1 result from 'run'; 1 result ran again because of another order" in capsys.readouterr().err
     )
+
+
+def add_the_next(members):
+    done = Path("state").read_text().split() if Path("state").exists() else []
+    Path("new").write_text(" ".join([*done, str(list(members)[len(done)].number)]))
+    Path("new").rename("state")
+    raise InterruptedError
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:an earlier executor")
+def test_a_checkpoint_goes_to_another_order_only_on_request():
+    require_jail()
+
+    def run(*numbers, **options):
+        with NativeExecutor.local(1, resume="run", checkpoint="state", **options) as executor:
+            future = executor.submit(add_the_next, set(map(Named, numbers)))
+        return future.checkpoint.read_text()
+
+    assert run(0, 8, 7) == "0"
+    with pytest.raises(RunChanged, match="another order"):
+        run(8, 0, 7)
+    assert run(0, 8, 7) == "0 8"
+    assert run(8, 0, 7, changed="rerun") == "8"
+    assert run(8, 0, 7) == "8 0"
+    assert run(0, 8, 7, changed="keep") == "8 0 7"

@@ -49,6 +49,8 @@ class ResumedUnit:
         work = b"".join(call.key + call.fingerprint.digest for call in begun)
         seed = blake3(b"%b %d %b" % (run.folder.id, record.shape == "each", work))
         continued = {call.earlier.seed for call in record.calls if call.earlier is not None}
+        if has_checkpoint:
+            continued = set(filter(self._may_continue, continued))
         while run.tables.is_mixed(seed) and seed not in continued:
             seed = blake3(seed)  # A fresh start must not find the other version's checkpoint or result.
         self._is_kept |= run.tables.is_mixed(seed)
@@ -59,6 +61,8 @@ class ResumedUnit:
         if (self._is_prepaid or has_checkpoint) and not record.problem:
             if self._is_kept:
                 run.tables.add_mixed(seed)
+            if has_checkpoint and record.legend.sets:
+                run.tables.add_legend(seed, record.legend)
             run.tables.begin(begun, seed, is_paid=self._is_prepaid)
         if self._is_kept:
             record.calls = [replace(call, fingerprint=call.fingerprint | MIXED) for call in record.calls]
@@ -116,6 +120,20 @@ class ResumedUnit:
         if row is None or row.result is not None or row.fingerprint == call.fingerprint.digest:
             return call
         return replace(call, fingerprint=self._run.tables.fingerprint(row.fingerprint))
+
+    def _may_continue(self, seed: bytes) -> bool:
+        """Treat a reordered set as a change, because a checkpoint may hold a position in that set."""
+        run = self._run
+        begun = run.tables.legend(seed)
+        if begun is None or not begun.is_reordered(self._record.legend):
+            return True
+        if run.changed not in ("keep", "rerun"):
+            raise RunChanged(
+                f"{run.folder.path} has an unfinished call that got a set in another order: pass "
+                'changed="rerun" to start it anew, or changed="keep" to continue from its checkpoint'
+            )
+        run.tables.add_mixed(seed)
+        return run.changed == "keep"
 
     def _attempts(self, seed: bytes) -> AttemptRecord:
         return AttemptRecord(self._run.place(seed), seed)
