@@ -31,10 +31,12 @@ def test_files_appear_without_execute_permission_and_may_come_again():
     assert not Path("results/a").stat().st_mode & 0o111
 
 
-@pytest.mark.parametrize("has_links", [True, False])
-def test_a_different_file_is_saved_beside_the_existing_one(has_links, monkeypatch):
-    if not has_links:
-        monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "no links")))
+@pytest.mark.parametrize("refusal", [None, "EPERM", "ENOTSUP"])
+def test_a_different_file_is_saved_beside_the_existing_one(refusal, monkeypatch):
+    # On a Mac, this differs from EOPNOTSUPP.
+    monkeypatch.setattr(errno, "ENOTSUP", 45)
+    if refusal:
+        monkeypatch.setattr(os, "link", Mock(side_effect=OSError(getattr(errno, refusal), "no links")))
     before = saved("data")
     files = {"a.txt": b"ONE", "b é.txt/c": b"below a file", "empty": b"a folder", "new": b"new"}
     for _ in range(2):

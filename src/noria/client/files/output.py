@@ -288,7 +288,7 @@ def _publish(folder: int, partial: str, name: str) -> bool:
         try:
             os.link(partial, name, src_dir_fd=folder, dst_dir_fd=folder)
         except OSError as error:
-            if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
+            if error.errno not in (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS):
                 raise
             # This file system has no hard links, and a rename alone would overwrite.
             os.close(_create(folder, name))

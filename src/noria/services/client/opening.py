@@ -17,6 +17,7 @@ from noria.hosting.http_messages import HttpError
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.system.certificates import tls_context
 from noria.services.gateway.login import GATEWAY_PATH, login_link, takes_logins
 from noria.services.gateway.services import Services
 from noria.services.messages import Opening
@@ -111,8 +112,9 @@ async def _gateway_at(origin: str) -> str:
 
 def _ask_gateway(origin: str) -> tuple[int, bytes]:
     scheme, _, host = origin.partition("://")
+    connection: http.client.HTTPConnection
     if scheme == "https":
-        connection: http.client.HTTPConnection = http.client.HTTPSConnection(host, timeout=GATEWAY_SECONDS)
+        connection = http.client.HTTPSConnection(host, timeout=GATEWAY_SECONDS, context=tls_context())
     else:
         # Plain HTTP is only for NAME.localhost, which browsers find but some systems do not.
         port = int(host.partition(":")[2] or 80)
