@@ -14,6 +14,7 @@ from starlette.responses import HTMLResponse
 from noria.hosting.gateway.front import Front
 from noria.hosting.gateway.settings import GatewaySettings
 from noria.hosting.gateway.sites import Gateway
+from noria.services.client.browser import forwarding_page
 from tests.services.gateway.scene import running_uvicorn, start_scene
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
@@ -54,6 +55,7 @@ def certificate(path):
 
 
 async def test_a_login_serves_only_its_own_service(browser, monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
     seen = []
     offered = set()
 
@@ -90,7 +92,8 @@ async def test_a_login_serves_only_its_own_service(browser, monkeypatch, tmp_pat
 
             go(link.origin, "noria app open dash")
             go(link.origin + foreign.url.removeprefix(foreign.origin), "another service")
-            go(link.url, "private")
+            with forwarding_page(link.url) as page:
+                go(page.as_uri(), "private")
             assert tab.run("[location.href, document.cookie, document.referrer]") == [
                 link.origin + "/",
                 "",

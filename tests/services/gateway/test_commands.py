@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import nullcontext
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +13,7 @@ from noria.cli.app import open as open_command
 from noria.cli.app import status
 from noria.hosting.http_messages import HttpError
 from noria.primitives.concurrency.background import stop_tasks
+from noria.services.client import browser
 from noria.services.client.opening import CannotOpen
 from tests.services.gateway.scene import OWNER, STRANGER, running_script, running_uvicorn, until
 
@@ -26,7 +28,9 @@ def run(monkeypatch, scene, module, command, key=OWNER, **options):
     return getattr(module, command).__wrapped__(keys=SimpleNamespace(key=lambda: key), **options)
 
 
-async def test_open_serves_a_link_and_prints_another_when_it_expires(start, ask, monkeypatch, capsys):
+async def test_open_serves_a_link_and_prints_another_when_it_expires(
+    start, ask, monkeypatch, capsys, tmp_path
+):
     scene = await start(running_uvicorn(HELLO), is_public=False)
     opened = []
     waits = []
@@ -35,8 +39,14 @@ async def test_open_serves_a_link_and_prints_another_when_it_expires(start, ask,
         waits.append(asyncio.Event())
         await waits[-1].wait()
 
+    def read_page(url):
+        page = Path(url.removeprefix("file://"))
+        opened.append((page, page.stat().st_mode & 0o777, page.read_text()))
+
+    monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("DISPLAY", ":none")
-    monkeypatch.setattr(open_command.webbrowser, "open", opened.append)
+    monkeypatch.setattr(browser.webbrowser, "open", read_page)
+    monkeypatch.setattr(browser, "START_SECONDS", 1)
     monkeypatch.setattr(open_command, "await_expiry", await_expiry)
     options = {"name": "dash", "port": 0, "json_output": True}
     serving = asyncio.create_task(run(monkeypatch, scene, open_command, "open_app", **options))
@@ -52,7 +62,8 @@ async def test_open_serves_a_link_and_prints_another_when_it_expires(start, ask,
         printed = capsys.readouterr()
         assert "has expired" in printed.err
         assert json.loads(printed.out)["origin"] == shown["origin"]
-        assert opened == [shown["url"]]
+        [(page, mode, text)] = opened
+        assert (page.exists(), mode, shown["url"] in text) == (False, 0o600, True)
     finally:
         await stop_tasks([serving])
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import threading
-import webbrowser
 from typing import Annotated, Final
 
 import typer
@@ -18,8 +15,8 @@ from noria.hosting.client.local_names import browser_advice
 from noria.hosting.gateway.settings import GatewaySettings
 from noria.node.logs import configure_logging
 from noria.operate.servers.gateway import listening
-from noria.primitives.system import is_macos
 from noria.primitives.times import format_time
+from noria.services.client.browser import open_in_browser
 from noria.services.client.opening import Link, await_expiry, make_link, parse_origin
 from noria.services.client.reaching import reaching
 
@@ -62,7 +59,11 @@ async def open_app(
             link = Link(origin, origin)
             if key is not None:
                 link = await make_link(services, key, name, origin, is_shared=shared is not None)
-            _show(link, as_json=json_output, opens=opens)
+            _show(link, as_json=json_output)
+            if shared is None:
+                note("the page works while this command runs. Press Ctrl-C to stop")
+            if opens:
+                await open_in_browser(link, note)
             return link
 
         if shared is not None:
@@ -73,22 +74,15 @@ async def open_app(
             hosts, services, GatewaySettings(rate=0), address, falls_back=port is None
         ) as bound:
             link = await show(f"http://{name}.localhost:{bound}".removesuffix(":80"), opens=not no_browser)
-            note("the page works while this command runs. Press Ctrl-C to stop")
             while True:
                 await await_expiry(link)
                 note("the login has expired: open this new link")
                 link = await show(link.origin, opens=False)
 
 
-def _show(link: Link, *, as_json: bool, opens: bool) -> None:
+def _show(link: Link, *, as_json: bool) -> None:
     Output(link.url, {"url": link.url, "origin": link.origin, "expires": link.expiry}).print(as_json=as_json)
     if link.expiry is not None:
         note(f"this link logs its holder in as you until {format_time(link.expiry)}")
     if advice := browser_advice(link.origin):
         note(advice)
-    # Without a display, Python would start a text browser in this terminal.
-    if opens and (is_macos() or {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys()):
-        # Some browsers return only when they are closed.
-        starter = threading.Thread(target=webbrowser.open, args=(link.url,), daemon=True)
-        starter.start()
-        starter.join(0.5)
