@@ -1,10 +1,16 @@
 """The group expels one of a service's hosts."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from noria.bindings.members import retire, vouch
 from noria.hosting import messages as hosting
+from noria.hosting.client.owner import Owner
+from noria.hosting.version import CHUNK_BYTES
 from noria.network.errors import RequestRefused
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER
 from tests.services.host.group import BRISK, service_group
 
@@ -34,6 +40,14 @@ async def test_an_expelled_follower_gets_no_more_data(tmp_path):
             with pytest.raises(RequestRefused, match="only the application's owner"):
                 await group.ask(leader, call, key=key)
 
+        replica = group.replica(leader)
+        secret = blob_id(b"new key")
+        entries = [*replica.store.folder(replica.roots.version).entries, Entry("app/key", 7, (secret,))]
+        version = Folder(entries, CHUNK_BYTES, bytes(32))
+        owner = Owner(group.owner, await group.chain.app(), OWNER)
+        await owner.install(version, {secret: b"new key"}, is_static=False, seconds=30, is_native=True)
+        assert group.replica(expelled).store.missing([secret])
+
 
 @pytest.mark.parametrize("is_honest", [True, False])
 async def test_another_host_takes_over_from_an_expelled_leader(tmp_path, is_honest):
@@ -44,12 +58,8 @@ async def test_another_host_takes_over_from_an_expelled_leader(tmp_path, is_hone
         assert await group.copy() == ""
         await group.request("add newer")
         if not is_honest:
-            group.services[old]._consents.is_member = always
+            group.services[old]._consents.refuse_owner = AsyncMock(return_value="")
         await expel(group, old)
         await group.until(lambda: group.leader != old)
         await group.serving()
         assert await group.request("rows") == (["copied", "newer"] if is_honest else ["copied"])
-
-
-async def always(_account):
-    return True

@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+import time
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import count
@@ -11,6 +12,7 @@ import pytest
 from noria.hosting import messages as hosting
 from noria.hosting.host import service
 from noria.hosting.hub import calls, views
+from noria.hosting.hub.calls import reset_call
 from noria.hosting.version import Update
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.network.errors import RequestRefused
@@ -121,7 +123,10 @@ async def test_a_leader_steps_down_if_a_process_outlives_its_jail(tmp_path, caus
         old = group.leader
         await group.request("add kept")
         assert await group.copy() == ""
-        group.supervisor()._run.jail._opened.jail.on_stuck()
+        await group.request("add newer")
+        jail = group.supervisor()._run.jail._opened.jail
+        kill = jail.kill
+        jail.kill = lambda: kill() and False
         if cause == "an update":
             await group.deploy({"page": "two"}, waits=False)
         else:
@@ -129,6 +134,28 @@ async def test_a_leader_steps_down_if_a_process_outlives_its_jail(tmp_path, caus
         await group.until(lambda: group.leader != old)
         await group.serving()
         assert await group.request("rows") == ["kept"]
+        assert not group.status(old).left_at
+        jail.kill = kill
+        await group.until(lambda: group.status(old).left_at and group.status(old).is_ready)
+
+
+async def test_a_new_lease_begins_with_a_whole_allowance(tmp_path):
+    async with service_group(tmp_path, BRISK) as group:
+        await group.deploy()
+        await group.until(lambda: all(map(group.supervisor, group.hosts)))
+        group.supervisor().allowance.full_at = time.time() + 2 * 86_400
+        await group.until(lambda: all(group.supervisor(host).allowance.is_spent for host in group.hosts))
+        app = await group.chain.app()
+        await group.chain.send(OWNER, reset_call(app.id, app.allowed))
+        lease = (await group.chain.assign()).lease
+
+        def has_begun(host):
+            confirmed = group.replica(host).record.confirmed
+            return confirmed and confirmed.head.lease == lease
+
+        await group.until(lambda: all(map(has_begun, group.hosts)))
+        await group.deploy()
+        assert await group.request("rows") == []
 
 
 async def test_pay_stays_within_the_allowance_across_a_takeover(tmp_path, monkeypatch):

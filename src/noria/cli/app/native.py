@@ -154,6 +154,9 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
             rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
     for host in expelled:
         rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))
+    if expelled and not (status and status.phase == "running"):
+        commands = f"`noria app backup {name} FILE.tar` and `noria app restore {name} FILE.tar --force`"
+        rows.append(("remedy", f"if no host takes over, run {commands}, with other --miners if needed"))
     return [(label, one_line(text)) for label, text in rows]
 
 

@@ -194,8 +194,11 @@ class HostedApp:
         if terms != Terms(miners=terms.miners):
             self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
         await self.lease.quote(old.price, allowed)
+        saved = await self._save_first(force)
+        if saved.roots:  # Visitors could still write during the download.
+            await self._save_first(force, saved)
         # Blank hosts are those of a restore that was interrupted.
-        if not (await self._save_first(force)).is_blank or allowed != old.allowed:
+        if not saved.is_blank or allowed != old.allowed:
             await self.lease.reset(old, allowed)
         self.report("waiting for the new hosts, who begin when their draw is final")
 

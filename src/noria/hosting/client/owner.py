@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from noria.bindings.members import non_members
 from noria.hosting import messages
 from noria.hosting.adapter.console import MARK
 from noria.hosting.client.backups import Backup
@@ -152,7 +153,8 @@ class Owner:
     ) -> Certificate:
         """Make the hosts serve a version, unless they serve equal files. Return a head that shows it.
 
-        It uploads the `chunks` that hosts lack, and tries for `seconds` besides that.
+        It uploads the `chunks` that hosts lack, and tries for `seconds` besides that. An expelled host gets
+        nothing of a service.
         """
         assert self._key
         deadline = time.monotonic() + seconds
@@ -175,7 +177,8 @@ class Owner:
                 raise HostsFailed(
                     f"another command has just installed version {number}: repeat yours if it should win"
                 )
-            if hosts := list(survey.answers):
+            expelled = await non_members(self._links.access, self.app.hosts) if is_native else []
+            if hosts := [host for host in survey.answers if host not in expelled]:
                 folders = [version, state] if state else [version]
                 began = time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))

@@ -53,6 +53,8 @@ async def consenting(
     found = sorted((each for each in asked if each not in reasons), key=lambda each: offers.get(each, 0))
     if len(found) < SEATS:
         rest = _listed(reasons) or "the group has no other miners: `noria network invite` adds one"
+        if named:
+            rest += ". Name other members with --miners"
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
@@ -69,7 +71,7 @@ async def check_seated(
     if refusals:
         raise NoHosts(
             f"not all hosts can run this version, so nothing has changed: {_listed(refusals)}. "
-            "`noria app backup` and `noria app restore` draw other hosts"
+            "`noria app backup` and `noria app restore --miners` draw other hosts"
         )
     if faults:
         report(f"warning: these hosts may be unable to take over: {_listed(faults)}")

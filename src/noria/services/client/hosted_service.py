@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -24,6 +25,7 @@ from noria.hosting.messages import GetLogs, Logs
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
@@ -43,6 +45,7 @@ from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 
 STOP_SECONDS: Final = 600
+RENEWAL_SECONDS: Final = 30
 FAILURE_LINES: Final = 60
 LOSS: Final = (
     "If the running machine dies, you lose what was written since the last copy, normally up to a minute, "
@@ -116,6 +119,12 @@ class HostedService:
                     f"{self.name} was opened for any miner, and not for members: choose another name, or "
                     f"first run `noria app close {self.name}`"
                 )
+            if not survey.update and len(survey.faults) > 1:
+                raise HostsFailed(
+                    f"too few hosts answer to tell who may visit {self.name} ({survey.problem:.300}), so "
+                    f"nothing has changed. Try again, or if they are gone for good, run "
+                    f"`noria app restore {self.name} FILE --force` or `noria app close {self.name} --force`"
+                )
             previous = await self._version(old, survey.update) if survey.update else None
         visitors = packed.visitors or (previous.settings.visitors if previous else packed.settings.visitors)
         if packed.gives_shell and visitors != "owner":
@@ -151,7 +160,13 @@ class HostedService:
         if old := await self._lease.find_open():
             if update := (await self._hosted.check_update(old, is_native=True)).update:
                 version = self._no_wider(version, await self._version(old, update))
-            allowed = await consenting(self._hosts, settings, (), terms.allowed(), old.hosts)
+            elif settings.visitors != "owner":
+                self._report(
+                    "warning: no host tells who may visit, so only you may: "
+                    "`noria deploy --visitors` changes that"
+                )
+                version = version.visited_by("owner")
+            allowed = await consenting(self._hosts, settings, (), terms.allowed() or old.allowed, old.hosts)
             await self._lease.quote(old.price, allowed)
             async with self._stopped(force) if update else nullcontext():
                 await self._hosted.redraw(old, terms, allowed, force=force)
@@ -282,14 +297,27 @@ class HostedService:
     async def _stopped(self, force: bool) -> AsyncIterator[None]:
         """Stop the server for a block that ends its hosts' work. If the block fails, the server continues."""
         await self._stop(force)
+        renewing = asyncio.create_task(self._keep_stopped())
         try:
-            yield
+            try:
+                yield
+            finally:
+                await stop_tasks([renewing])
         except Error:
-            # A shorter stop replaces the long one.
-            standing = await self._hosts.standing()
-            if standing.leader and standing.running:
-                await self._hosts.take_copy(standing.leader, 1)
+            await self._replace_stop(1)
             raise
+
+    async def _keep_stopped(self) -> None:
+        """Renew the stop. A slow download outlasts one, and a host that takes over knows of none."""
+        while True:
+            await asyncio.sleep(RENEWAL_SECONDS)
+            with suppress(Error):
+                await self._replace_stop(STOP_SECONDS)
+
+    async def _replace_stop(self, seconds: int) -> None:
+        standing = await self._hosts.standing()
+        if standing.leader and standing.running:
+            await self._hosts.take_copy(standing.leader, seconds)
 
     async def _stop(self, force: bool) -> None:
         """Bring all data into a copy or a file, before the hosts delete it."""

@@ -29,6 +29,11 @@ class Allowance:
         self._size = 0
         self._now = 0.0
 
+    def refill(self) -> None:
+        """Forget all use, as a new lease does."""
+        self.full_at = 0.0
+        self._confirmed = 0
+
     def follow(self, size: int, confirmed: int, now: float) -> None:
         """Take a day's fuel from the chain, and `full_at` from the confirmed head."""
         self._follow_clock(now)

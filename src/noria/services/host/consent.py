@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.members import is_member
@@ -20,6 +20,8 @@ from noria.services.settings import ServiceSettings
 ACCOUNTS_MAX: Final = 1_024
 NO_HOSTING: Final = "this miner hosts nothing: its owner can start it with --hosting"
 NO_NATIVE: Final = "this miner runs no native code: its owner can start it with --native"
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,15 +43,15 @@ class OwnMachine:
     reserve: Callable[[int], None]
 
 
-class Answers:
+class Answers(Generic[_T]):
     """Remembers a test of accounts for `seconds`, and for longer while the chain cannot be read."""
 
-    def __init__(self, test: Callable[[Address], Awaitable[bool]], seconds: float) -> None:
+    def __init__(self, test: Callable[[Address], Awaitable[_T]], seconds: float) -> None:
         self._test = test
         self._seconds = seconds
-        self._known: dict[Address, tuple[bool, float]] = {}
+        self._known: dict[Address, tuple[_T, float]] = {}
 
-    async def __call__(self, account: Address) -> bool:
+    async def __call__(self, account: Address) -> _T:
         """Return the answer, or raise `ChainAccessError` if there has never been one."""
         known = self._known.get(account)
         if known and loop_time() < known[1]:
@@ -92,7 +94,8 @@ class Consents:
     ) -> None:
         self.machine = machine
         self.is_member = Answers(lambda account: is_member(access, account), seconds)
-        self._serves = None if machine is None else Answers(machine.serves, seconds)
+        self._refusals = Answers(self._judge_owner, seconds)
+        self._access = access
         self._me = me
         self._problem = problem or NO_NATIVE
         self._promised: dict[Hash32, int] = {}
@@ -107,14 +110,19 @@ class Consents:
 
     async def refuse_owner(self, owner: Address) -> str:
         """Return why this machine runs no service of an owner, with the remedy; normally nothing."""
-        if self._serves is None:
+        return await self._refusals(owner)
+
+    async def _judge_owner(self, owner: Address) -> str:
+        if self.machine is None:
             return self._problem
         name = checksum_address(owner)
-        if not await self.is_member(owner):
+        # An expulsion also ends this consent, so only a later look at the members gives the right reason.
+        is_served = await self.machine.serves(owner)
+        if not await is_member(self._access, owner):
             return f"the service's owner is not a member: a founder can run `noria network admit {name}`"
-        if not await self.is_member(self._me):
+        if not await is_member(self._access, self._me):
             return "this miner is not a member of the group"
-        if not await self._serves(owner):
+        if not is_served:
             return f"this miner serves a fixed list: its owner can add {name} to --native-for"
         return ""
 

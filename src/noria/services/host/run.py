@@ -33,6 +33,8 @@ class Run:
     ----------
     failure
         Why the jail has ended by itself.
+    is_stuck
+        Whether closing has failed, so that a process may have survived. The next `close` tries again.
     """
 
     def __init__(
@@ -46,6 +48,7 @@ class Run:
         self.jail = jail
         self.is_paused = False
         self.is_closed = False
+        self.is_stuck = False
         self.failure: Exception | None = None
         self._may_run = may_run
         self._charge = charge
@@ -55,12 +58,6 @@ class Run:
         self._lock = asyncio.Lock()
         self._ending: asyncio.Task[None] | None = None
         self._guard = asyncio.create_task(self._watch())
-
-    @property
-    def is_stuck(self) -> bool:
-        """Whether closing has failed, so that a process may have survived."""
-        ending = self._ending
-        return ending is not None and ending.done() and (ending.cancelled() or ending.exception() is not None)
 
     async def spawn(self, command: Sequence[str], on_output: Callable[[int, bytes], None]) -> Process:
         """Start a process, or raise `JailPaused` or `MachineFailure`."""
@@ -81,7 +78,7 @@ class Run:
         """Let no process run or start during the block."""
         async with self._lock:
             if self._ending is not None:
-                await asyncio.shield(self._ending)
+                await self.close()
             else:
                 # A process may have woken itself during a long pause.
                 self.is_paused = False
@@ -99,11 +96,16 @@ class Run:
             await stop_tasks([self._guard])
             try:
                 await self.jail.close()
+                self.is_stuck = False
+            except BaseException:
+                self.is_stuck = True
+                raise
             finally:
                 self._count()
 
         self.is_closed = True
-        self._ending = self._ending or asyncio.create_task(end())
+        if self._ending is None or (self.is_stuck and self._ending.done()):
+            self._ending = asyncio.create_task(end())
         return self._ending
 
     async def _watch(self) -> None:

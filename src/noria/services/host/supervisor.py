@@ -60,6 +60,7 @@ class Supervisor:
         self.copier = Copier(seat, self.data, self.allowance, self._standstill, log, intervals)
         self.fetcher = Fetcher(replica, intervals)
         self.commands = Commands(self._jail_for_command, self.copier.take, intervals)
+        self._allowance_lease = b""
         self._scratch = folder / "jail"
         self._consents = consents
         self._intervals = intervals
@@ -99,6 +100,9 @@ class Supervisor:
         """Return what keeps the service from serving at this moment."""
         replica = self.replica
         now = time.time()
+        if (confirmed := replica.record.confirmed) and confirmed.head.lease != self._allowance_lease:
+            self._allowance_lease = confirmed.head.lease
+            self.allowance.refill()
         self.allowance.follow(replica.app.use // SEATS // replica.app.price, replica.roots.start_time, now)
         facts = Facts(
             may_serve=replica.may_serve,
@@ -362,7 +366,7 @@ class Supervisor:
         self._problem = problem
         self._backoff.delay(loop_time())
         try:
-            # A jail with a process that outlives SIGKILL never closes.
+            # A jail with a process that outlives SIGKILL closes only after its death.
             with suppress(MachineFailure):
                 await self._close_jail(is_gentle=False)
             await self._consider_stepping_down()

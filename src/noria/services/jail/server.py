@@ -184,19 +184,24 @@ class ServerJail:
         self._require_open()
 
     async def close(self) -> None:
-        """Kill everything and remove the scratch space, or raise `MachineFailure` if a process survives."""
+        """Kill everything and remove the scratch space, or raise `MachineFailure` if a process survives.
+
+        A disk may stall only for a while, so the next call tries again.
+        """
+        if self._closing is not None and self._closing.done() and not self._closing.result():
+            self._closing = asyncio.wrap_future(self._thread.submit(self._opened.close))
         is_dead = await asyncio.shield(self._begin_closing())
         if self._running:
             await asyncio.wait(self._running)
         if not is_dead:
             raise JailBroken(f"a process has survived SIGKILL for {DEATH_SECONDS} s: check the disk")
+        self._thread.shutdown(wait=False)
 
     def _begin_closing(self) -> asyncio.Future[bool]:
         if self._closing is None:
             self._clock.update()
             self._orders.close()
             self._closing = asyncio.wrap_future(self._thread.submit(self._opened.close))
-            self._thread.shutdown(wait=False)
         return self._closing
 
     def _break(self, error: JailBroken | None) -> None:
@@ -257,7 +262,6 @@ class _Opened:
         call = Call(settings.cores, settings.memory_bytes, seconds=1, nonce=b"", python=settings.python)
         folder.mkdir(0o700, parents=True, exist_ok=True)
         remove_folder(folder / "jail")
-        self._is_stuck = False
         with ExitStack() as stack:
             self.cores = stack.enter_context(claim_cores(settings.cores, ()))
             additions = resident(data, python, packages)
@@ -265,7 +269,6 @@ class _Opened:
                 folder / "jail", view, call, packages, b"", niceness=niceness, resident=additions
             )
             stack.callback(self.jail.close)
-            self.jail.on_stuck = partial(setattr, self, "_is_stuck", True)
             self.jail.lower_priority()
             self._watch = Watch(self.jail, Storage(folder, storage_bytes), settings.memory_bytes)
             self._stack = stack.pop_all()
@@ -275,6 +278,8 @@ class _Opened:
         self._watch.check()
 
     def close(self) -> bool:
-        """Return whether all processes have died."""
+        """Return whether all processes have died. Only then is anything released."""
+        if not self.jail.kill():
+            return False
         self._stack.close()
-        return not self._is_stuck
+        return True
