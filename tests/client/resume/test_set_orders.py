@@ -168,8 +168,10 @@ def test_a_checkpoint_goes_to_another_order_only_on_request():
         return future.checkpoint.read_text()
 
     assert run(0, 8, 7) == "0"
-    with pytest.raises(RunChanged, match="another order"):
-        run(8, 0, 7)
+    with NativeExecutor.local(1, resume="run", checkpoint="state") as executor:
+        for _ in range(2):
+            with pytest.raises(RunChanged, match="another order"):
+                executor.submit(add_the_next, set(map(Named, (8, 0, 7))))
     assert run(0, 8, 7) == "0 8"
     assert run(8, 0, 7, changed="rerun") == "8"
     assert run(8, 0, 7) == "8 0"

@@ -152,9 +152,12 @@ class Run:
         if call.earlier is None or (self.changed == "keep" and not self.tables.has_variants(call.function)):
             return
         message = self._change(name, call.function, call.fingerprint, call.earlier.fingerprint)
-        # The call is counted, so it would pass for a new one if the user simply tried again.
+        raise self.refusal(call, message)
+
+    def refusal(self, call: KeyedCall, message: str) -> RunChanged:
+        """Return an error that `admit` repeats. A counted call would otherwise pass for a new one."""
         self._refusals[call.function] = message
-        raise RunChanged(message)
+        return RunChanged(message)
 
     def place(self, seed: bytes) -> Path:
         """Return the folder for the failed attempts of a native unit."""

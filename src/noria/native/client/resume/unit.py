@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar, cast
 
 from noria.client.job.warnings import warn_of_job
-from noria.client.resume.errors import ResumeError, RunChanged
+from noria.client.resume.errors import ResumeError
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.tables import KeyedCall
@@ -128,9 +128,10 @@ class ResumedUnit:
         if begun is None or not begun.is_reordered(self._record.legend):
             return True
         if run.changed not in ("keep", "rerun"):
-            raise RunChanged(
+            raise run.refusal(
+                self._record.calls[0],
                 f"{run.folder.path} has an unfinished call that got a set in another order: pass "
-                'changed="rerun" to start it anew, or changed="keep" to continue from its checkpoint'
+                'changed="rerun" to start it anew, or changed="keep" to continue from its checkpoint',
             )
         run.tables.add_mixed(seed)
         return run.changed == "keep"
@@ -141,9 +142,10 @@ class ResumedUnit:
     def _take_over_prepayments(self) -> None:
         for call in self._record.calls:
             if call.prepaid not in (b"", self._record.seed) and self._run.changed != "rerun":
-                raise RunChanged(
+                raise self._run.refusal(
+                    call,
                     f"{self._run.folder.path} has these calls prepaid in other chunks: use the earlier "
-                    'chunksize and items, or pass changed="rerun" to pay for them again'
+                    'chunksize and items, or pass changed="rerun" to pay for them again',
                 )
             if call.earlier is not None:
                 # The calls may get further units, if this one shows that they cannot run together.
