@@ -2,7 +2,7 @@
 
 import time
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import ANY, AsyncMock, Mock
 
 import pytest
 
@@ -15,7 +15,7 @@ from noria.services.client import hosted_service
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.host import working
-from noria.services.host.decisions import Fit, Origin
+from noria.services.host.decisions import HALTED, Fit, Origin
 from noria.services.jail.data import DataTooLarge
 from tests.hosting.chain import OWNER
 from tests.services.host.group import NAME, service_group
@@ -36,7 +36,7 @@ async def test_closing_without_a_fresh_copy_needs_force(answering, monkeypatch):
         await service.close()
     hosted.close.assert_not_called()
     await service.close(force=True)
-    hosted.close.assert_awaited_once_with(force=True)
+    hosted.close.assert_awaited_once_with(force=True, flush=ANY)
 
 
 async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path, monkeypatch):
@@ -93,3 +93,15 @@ async def test_a_host_that_sets_data_aside_twice_gives_both(tmp_path):
             saved = await fetch_set_aside(owner, leader, each, pytest.fail)
             words += [saved.chunks[one.chunks[0]] for one in saved.state.entries if one.path == "app/word"]
         assert words == [b"second", b"first"]
+
+
+@pytest.mark.long
+async def test_a_failed_renewal_leaves_the_server_stopped(tmp_path):
+    async with service_group(tmp_path) as group:
+        await group.deploy()
+        assert await group.copy(600) == ""
+        group.supervisor().data.scan = AsyncMock(side_effect=OSError("no disk"))
+        assert "no disk" in await group.copy(600)
+        assert HALTED in group.supervisor().holds()
+        assert "no disk" in await group.copy(1)
+        await group.serving()

@@ -9,7 +9,9 @@ import pytest
 from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.owner import HostsFailed, Survey
 from noria.hosting.client.terms import Terms
+from noria.hosting.hub.views import State
 from noria.hosting.version import CHUNK_BYTES
+from noria.primitives.errors import OperationError
 from noria.services.client import hosted_service
 from noria.services.client.hosts import Standing
 from noria.services.client.packing import with_settings
@@ -63,7 +65,7 @@ async def test_a_host_that_takes_over_during_a_slow_backup_is_stopped_too(hosted
     service._hosts.standing.return_value = Standing(led_by(A), answers, {})
     service._hosts.take_copy.side_effect = lambda *stop: stops.put_nowait(stop)
 
-    async def close(force):
+    async def close(force, flush):
         service._hosts.standing.return_value = Standing(led_by(B), answers, {})
         return [await asyncio.wait_for(stops.get(), 10) for _ in range(2)]
 
@@ -71,16 +73,45 @@ async def test_a_host_that_takes_over_during_a_slow_backup_is_stopped_too(hosted
     assert await service.close() == [(A, 600), (B, 600)]
 
 
+async def test_closing_ends_if_the_running_host_dies_during_the_backup(hosted):
+    service = hosted_service.HostedService(hosted)
+    running = ServiceStatus("running")
+    service._hosts.standing.return_value = Standing(led_by(A), dict.fromkeys(HOSTS, running), {})
+    service._hosts.take_copy.return_value = ""
+
+    async def close(force, flush):
+        service._hosts.standing.return_value = Standing(led_by(A), {B: running, C: running}, {})
+        await flush()
+
+    hosted.close = close
+    with pytest.raises(OperationError, match="no fresh copy"):
+        await service.close()
+
+
+@pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize(("later", "saved"), [("old", ["old"]), ("new", ["old", "new"])])
-async def test_a_restore_also_saves_what_was_written_during_its_backup(later, saved, monkeypatch):
+async def test_what_was_written_during_the_backup_is_saved_too(closes, later, saved, monkeypatch):
     monkeypatch.setattr("noria.hosting.client.hosted_app.Lease", lambda *_: AsyncMock())
-    hosted = HostedApp(None, None, None, "dash", print)
+    access = Mock(head=AsyncMock(return_value=SimpleNamespace(number=9)))
+    access.facts.number.return_value = 1
+    hosted = HostedApp(access, None, None, "dash", print)
+    hosted.lease.read.return_value.state = State.OPEN
+    hosted.lease.close.return_value.closing_block = 1
     owner = AsyncMock()
-    owner.survey.side_effect = [SimpleNamespace(is_blank=False, roots=each) for each in ("old", later)]
+    owner.survey.return_value = SimpleNamespace(is_blank=False, roots="old")
     owner.backup.side_effect = lambda survey: survey.roots
     hosted.owner = lambda _: owner
     files = []
     hosted.save_here = files.append
-    await hosted.redraw(led_by(A), Terms(), HOSTS, force=False)
+    transaction = hosted.lease.close if closes else hosted.lease.reset
+
+    async def flush():
+        transaction.assert_not_called()
+        owner.survey.return_value = SimpleNamespace(is_blank=False, roots=later)
+
+    if closes:
+        await hosted.close(flush=flush)
+    else:
+        await hosted.redraw(led_by(A), Terms(), HOSTS, force=False, flush=flush)
     assert files == saved
-    hosted.lease.reset.assert_awaited_once()
+    transaction.assert_awaited_once()

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -43,6 +44,9 @@ async def test_open_serves_a_link_and_prints_another_when_it_expires(
         page = Path(url.removeprefix("file://"))
         opened.append((page, page.stat().st_mode & 0o777, page.read_text()))
 
+    left = tmp_path / "noria-login-12345678.html"
+    left.touch()
+    os.utime(left, (0, 0))
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("DISPLAY", ":none")
     monkeypatch.setattr(browser.webbrowser, "open", read_page)
@@ -64,6 +68,7 @@ async def test_open_serves_a_link_and_prints_another_when_it_expires(
         assert json.loads(printed.out)["origin"] == shown["origin"]
         [(page, mode, text)] = opened
         assert (page.exists(), mode, shown["url"] in text) == (False, 0o600, True)
+        assert not left.exists()
     finally:
         await stop_tasks([serving])
 

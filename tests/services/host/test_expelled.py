@@ -1,5 +1,6 @@
 """The group expels one of a service's hosts."""
 
+import asyncio
 from unittest.mock import AsyncMock
 
 import pytest
@@ -25,6 +26,20 @@ async def expel(group, host):
             await retire(group.chain.sender(key), host, True)
 
 
+async def gets_new_secret(group, host):
+    replica = group.replica(host)
+    secret = blob_id(b"new key")
+    entries = [*replica.store.folder(replica.roots.version).entries, Entry("app/key", 7, (secret,))]
+    version = Folder(entries, CHUNK_BYTES, bytes(32))
+    owner = Owner(group.owner, await group.chain.app(), OWNER)
+    installing = asyncio.create_task(
+        owner.install(version, {secret: b"new key"}, is_static=False, seconds=60, is_native=True)
+    )
+    await group.until(installing.done)
+    assert installing.result().head.roots.version == version.id
+    return not replica.store.missing([secret])
+
+
 async def test_an_expelled_follower_gets_no_more_data(tmp_path):
     async with service_group(tmp_path, BRISK) as group:
         await group.deploy()
@@ -39,14 +54,7 @@ async def test_an_expelled_follower_gets_no_more_data(tmp_path):
         for call in (hosting.GetChunks((state,)), hosting.GetLogs()):
             with pytest.raises(RequestRefused, match="only the application's owner"):
                 await group.ask(leader, call, key=key)
-
-        replica = group.replica(leader)
-        secret = blob_id(b"new key")
-        entries = [*replica.store.folder(replica.roots.version).entries, Entry("app/key", 7, (secret,))]
-        version = Folder(entries, CHUNK_BYTES, bytes(32))
-        owner = Owner(group.owner, await group.chain.app(), OWNER)
-        await owner.install(version, {secret: b"new key"}, is_static=False, seconds=30, is_native=True)
-        assert group.replica(expelled).store.missing([secret])
+        assert not await gets_new_secret(group, expelled)
 
 
 @pytest.mark.parametrize("is_honest", [True, False])
@@ -60,6 +68,7 @@ async def test_another_host_takes_over_from_an_expelled_leader(tmp_path, is_hone
         if not is_honest:
             group.services[old]._consents.refuse_owner = AsyncMock(return_value="")
         await expel(group, old)
-        await group.until(lambda: group.leader != old)
+        assert not await gets_new_secret(group, old)
+        await group.until(lambda: group.leader != old and group.status().version == 2)
         await group.serving()
         assert await group.request("rows") == (["copied", "newer"] if is_honest else ["copied"])

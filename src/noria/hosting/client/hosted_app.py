@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -39,6 +39,8 @@ INSTALL_SECONDS: Final = 180
 FINALITY_EPOCHS: Final = 4
 """Hosts obey a reset when it is final."""
 
+Flush = Callable[[], Awaitable[None]]
+"""Brings all writes into the confirmed state, just before the transaction that ends the hosts' work."""
 ShowLog = Callable[[bytes], None]
 """Receives the untrusted log of a start-up."""
 
@@ -189,12 +191,16 @@ class HostedApp:
         version, chunks = backup.version_obeying(self._command_key())
         return await self.install(version, chunks, backup.update.is_static, show_log, backup.state)
 
-    async def redraw(self, old: App, terms: Terms, allowed: list[Address], *, force: bool) -> None:
+    async def redraw(
+        self, old: App, terms: Terms, allowed: list[Address], *, force: bool, flush: Flush | None = None
+    ) -> None:
         """Save the present state as `restore` does, and draw empty hosts from `allowed`."""
         if terms != Terms(miners=terms.miners):
             self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
         await self.lease.quote(old.price, allowed)
         saved = await self._save_first(force)
+        if flush:
+            await flush()
         if saved.roots:  # Visitors could still write during the download.
             await self._save_first(force, saved)
         # Blank hosts are those of a restore that was interrupted.
@@ -220,10 +226,12 @@ class HostedApp:
             saved.save(file, self.key)
         return saved
 
-    async def close(self, *, force: bool = False) -> Closing:
+    async def close(self, *, force: bool = False, flush: Flush | None = None) -> Closing:
         """Save a backup as `restore` does, and end the application. Call `refund` afterwards."""
         is_open = (await self.lease.read()).state == State.OPEN
         saved = await self._save_first(force) if is_open else None
+        if flush:
+            await flush()
         record = await self.lease.close()
         if saved:  # Visitors could still write until the transaction.
             await self._save_first(True, saved)

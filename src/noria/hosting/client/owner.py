@@ -178,7 +178,10 @@ class Owner:
                     f"another command has just installed version {number}: repeat yours if it should win"
                 )
             expelled = await non_members(self._links.access, self.app.hosts) if is_native else []
-            if hosts := [host for host in survey.answers if host not in expelled]:
+            if expelled and self.app.term.members[0] in expelled:
+                # It would fetch the version from the others, who still await its last copy.
+                problem = "the group has expelled the running host, and no other has taken over yet"
+            elif hosts := [host for host in survey.answers if host not in expelled]:
                 folders = [version, state] if state else [version]
                 began = time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))

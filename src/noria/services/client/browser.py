@@ -7,9 +7,10 @@ import html
 import os
 import tempfile
 import threading
+import time
 import webbrowser
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,7 @@ from noria.primitives.system import is_macos
 from noria.services.client.opening import Link
 
 START_SECONDS: Final = 20
+_PREFIX: Final = "noria-login-"
 
 
 async def open_in_browser(link: Link, report: Say) -> None:
@@ -40,11 +42,20 @@ async def open_in_browser(link: Link, report: Say) -> None:
 @contextmanager
 def forwarding_page(url: str) -> Iterator[Path]:
     """Give a page that leads to `url`, and that only this user can read."""
+    _remove_left_pages()
     # A browser in a snap sees neither /tmp nor hidden folders.
-    with tempfile.NamedTemporaryFile("w", prefix="noria-login-", suffix=".html", dir=Path.home()) as page:
+    with tempfile.NamedTemporaryFile("w", prefix=_PREFIX, suffix=".html", dir=Path.home()) as page:
         page.write(f'<!doctype html><meta http-equiv="refresh" content="0;url={html.escape(url)}">')
         page.flush()
         yield Path(page.name)
+
+
+def _remove_left_pages() -> None:
+    """Remove the pages of commands that were killed."""
+    for page in Path.home().glob(f"{_PREFIX}????????.html"):
+        with suppress(OSError):
+            if page.stat().st_mtime < time.time() - 2 * START_SECONDS:
+                page.unlink()
 
 
 def _start(url: str) -> None:

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.hosted_app import Closing, HostedApp, Installed, ShowLog
+from noria.hosting.client.hosted_app import Closing, Flush, HostedApp, Installed, ShowLog
 from noria.hosting.client.owner import HostsFailed, Owner
 from noria.hosting.client.terms import Terms
 from noria.hosting.heads import SEATS
@@ -168,8 +169,8 @@ class HostedService:
                 version = version.visited_by("owner")
             allowed = await consenting(self._hosts, settings, (), terms.allowed() or old.allowed, old.hosts)
             await self._lease.quote(old.price, allowed)
-            async with self._stopped(force) if update else nullcontext():
-                await self._hosted.redraw(old, terms, allowed, force=force)
+            async with self._stopped(force) if update else nullcontext() as flush:
+                await self._hosted.redraw(old, terms, allowed, force=force, flush=flush)
         else:
             await self._open(terms, settings, ())
         await self._hosted.await_final_draw(at_once)
@@ -178,6 +179,7 @@ class HostedService:
     async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
+        self._report("taking a fresh copy")
         if problem := await self._copy(standing, 0):
             await self._warn_of_age(standing, problem)
         return await self._hosted.backup(file)
@@ -197,8 +199,8 @@ class HostedService:
 
     async def close(self, *, force: bool = False) -> Closing:
         """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
-        async with self._stopped(force):
-            return await self._hosted.close(force=force)
+        async with self._stopped(force) as flush:
+            return await self._hosted.close(force=force, flush=flush)
 
     async def logs(self) -> list[tuple[int, bytes]]:
         """Return the last lines of the server and of its hosts, with their Unix times. Both are untrusted."""
@@ -290,17 +292,20 @@ class HostedService:
             return standing.problem
         if len(standing.answers) == 1:
             return "only one host answers, and a copy needs two"
-        self._report("stopping the server, and copying its data" if stop_seconds else "taking a fresh copy")
         return await self._hosts.take_copy(standing.leader, stop_seconds)
 
     @asynccontextmanager
-    async def _stopped(self, force: bool) -> AsyncIterator[None]:
+    async def _stopped(self, force: bool) -> AsyncIterator[Flush]:
         """Stop the server for a block that ends its hosts' work. If the block fails, the server continues."""
+        standing = await self._hosts.standing(with_former=True)
+        for host in (host for host, each in standing.answers.items() if each.left_at):
+            await self._save_set_aside(standing.app, host, force)
+        self._report("stopping the server, and copying its data")
         await self._stop(force)
         renewing = asyncio.create_task(self._keep_stopped())
         try:
             try:
-                yield
+                yield partial(self._stop, force)
             finally:
                 await stop_tasks([renewing])
         except Error:
@@ -320,12 +325,9 @@ class HostedService:
             await self._hosts.take_copy(standing.leader, seconds)
 
     async def _stop(self, force: bool) -> None:
-        """Bring all data into a copy or a file, before the hosts delete it."""
-        standing = await self._hosts.standing(with_former=True)
-        seated = {host: each for host, each in standing.answers.items() if host in standing.app.hosts}
-        for host in (host for host, each in standing.answers.items() if each.left_at):
-            await self._save_set_aside(standing.app, host, force)
-        if not (problem := await self._copy(Standing(standing.app, seated, standing.faults), STOP_SECONDS)):
+        """Bring the running host's data into a copy, before the hosts delete it."""
+        standing = await self._hosts.standing()
+        if not (problem := await self._copy(standing, STOP_SECONDS)):
             return
         if not force:
             raise OperationError(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -76,6 +75,8 @@ class Supervisor:
         self._repair_bytes = 0
         """The disk space of a jail whose ``/data`` has outgrown the usual one; normally 0."""
         self._halted_until = 0.0
+        self._haltings = 0
+        """How many of the owner's stops still wait for their copy."""
         self._told = ""
         self._copies: dict[bytes, asyncio.Task[str]] = {}
         self._tasks = BackgroundTasks(f"service {replica.app.name}")
@@ -107,7 +108,7 @@ class Supervisor:
         facts = Facts(
             may_serve=replica.may_serve,
             is_frozen=replica.app.is_frozen,
-            is_halted=loop_time() < self._halted_until,
+            is_halted=self._is_halted(),
             is_spent=self.allowance.is_spent or not replica.meter.allows(),
             is_unconfirmed=self.allowance.is_overdue(now),
             refusal=self.readiness.refusal,
@@ -188,7 +189,7 @@ class Supervisor:
     async def _halt_and_copy(self, stop_seconds: int) -> str:
         if not stop_seconds:
             return await self.copier.take()
-        self._halted_until = math.inf
+        self._haltings += 1
         problem = DEPOSED
         try:
             async with asyncio.timeout(self._intervals.copy_failure):
@@ -198,8 +199,14 @@ class Supervisor:
         except TimeoutError:
             problem = "the server has not stopped in time"
         finally:
-            self._halted_until = 0 if problem else loop_time() + stop_seconds
+            self._haltings -= 1
+            # A failed renewal may shorten the stop that is in force, but does not end it.
+            until = loop_time() + stop_seconds
+            self._halted_until = min(self._halted_until, until) if problem else until
         return problem
+
+    def _is_halted(self) -> bool:
+        return self._haltings > 0 or loop_time() < self._halted_until
 
     # ------------------------------------------------------------ steps
 
@@ -210,8 +217,7 @@ class Supervisor:
             await self._close_jail(is_gentle=self.seat.leads)
         if not readiness.is_current:
             await readiness.load()
-            if self._halted_until < math.inf:
-                self._halted_until = 0
+            self._halted_until = 0
             self._stuck = ""
         await readiness.review(leads=self.seat.leads, has_jail=self._run is not None)
         if self.seat.leads:
@@ -286,7 +292,7 @@ class Supervisor:
         assert machine is not None
         assert installation is not None
         async with self._starting:
-            if not (self.readiness.is_current and self._may_run()) or loop_time() < self._halted_until:
+            if not (self.readiness.is_current and self._may_run()) or self._is_halted():
                 return
             jail = await ServerJail.start(
                 self._scratch,
