@@ -1,8 +1,8 @@
 """Messages between a requester and a miner about one assignment (protocol 5.2 to 5.4).
 
 The work protocol is a request-response protocol in MessagePack. The requests are `Hello`, `Put`, `Order`,
-`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream`, `Follow` and `Tail`; each docstring names
-the response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello`
+`Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream`, `Follow`, `Tail` and `Detach`; each
+names its response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello`
 signed by the job's session key authorises the sending peer until another peer sends a valid `Hello`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
@@ -425,6 +425,13 @@ class Tail(Message, frozen=True, tag="tail"):
     positions: Annotated[list[Position], Meta(max_length=UNITS_MAX)]
 
 
+class Detach(Message, frozen=True, tag="detach"):
+    """Say that only a cancellation closes the job before its deadline. The response is `Detached`."""
+
+    job: Count
+    k: Count
+
+
 # ---------------------------------------------------------------- responses
 
 
@@ -660,6 +667,10 @@ class Tailed(Message, frozen=True, tag="tailed"):
     pieces: Annotated[list[LogPiece], Meta(max_length=UNITS_MAX)]
 
 
+class Detached(Message, frozen=True, tag="detached"):
+    """The miner will end the running calls if the job closes early."""
+
+
 WorkRequest: TypeAlias = (
     Ask
     | Attest
@@ -674,6 +685,7 @@ WorkRequest: TypeAlias = (
     | Native
     | AskEnclave
     | Tail
+    | Detach
 )
 WorkAnswer: TypeAlias = (
     Quote
@@ -688,6 +700,7 @@ WorkAnswer: TypeAlias = (
     | NativeOffer
     | EnclaveOffer
     | Tailed
+    | Detached
 )
 
 _ENCODER: Final = msgspec.msgpack.Encoder()

@@ -96,6 +96,8 @@ class Assignment:
         Whether the contracts followed the fork ``wages`` when the miner last read the assignment.
     closing
         Whether the job is over, so that no further unit runs or is released.
+    is_detached, is_called_off
+        Whether the requester has sent `Detach`; and has then cancelled the job, with its running calls.
     problem
         The reason why work is suspended although the job continues; normally empty.
     paid, credited
@@ -137,6 +139,8 @@ class Assignment:
         self.is_canonical = True
         self.has_wages = False
         self.closing = False
+        self.is_detached = False
+        self.is_called_off = False
         self.problem = ""
         self.flush = False
         self.unreleased_max = UNRELEASED_MAX

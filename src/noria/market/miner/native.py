@@ -71,7 +71,7 @@ class NativeOrder(Protocol):
     def start(self, unit: OrderedUnit) -> Future[FinishedUnit]:
         """Start the call, attach to it, or take its kept result."""
 
-    def stop(self, *, is_job_over: bool) -> None:
+    def stop(self, *, may_be_resumed: bool) -> None:
         """Cancel the future of `start`. The call ends unless another order or a later job may want it."""
 
     def mark_paid(self) -> None:

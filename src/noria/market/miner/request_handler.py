@@ -24,6 +24,8 @@ from noria.market.messages import (
     Attest,
     BlobPart,
     Collect,
+    Detach,
+    Detached,
     EnclaveOffer,
     Follow,
     Followed,
@@ -162,6 +164,9 @@ class WorkRequestHandler:
                     answer = active.assignment.collected(empty=not is_latest)
                 case Read():
                     answer = await self._read(message, self._authorised(request.peer, message))
+                case Detach():
+                    self._authorised(request.peer, message).assignment.is_detached = True
+                    answer = Detached()
                 case Tail():
                     active = self._authorised(request.peer, message)
                     answer = await self._tails.answer(message, active.assignment)
@@ -229,7 +234,9 @@ class WorkRequestHandler:
             queued=self._assignments.scheduler.queued,
         )
 
-    def _authorised(self, peer: PeerId, message: Put | Order | Collect | Read | Tail) -> ActiveAssignment:
+    def _authorised(
+        self, peer: PeerId, message: Put | Order | Collect | Read | Tail | Detach
+    ) -> ActiveAssignment:
         job = message.job
         k = message.k
         active = self._assignments.at(job, k)

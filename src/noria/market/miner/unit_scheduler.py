@@ -375,7 +375,8 @@ class UnitScheduler:
         if unit.future is not None:
             unit.future.stop()
         if unit.native is not None and unit.state is UnitStage.RUNNING:
-            unit.native.stop(is_job_over=unit.assignment.closing)
+            assignment = unit.assignment
+            unit.native.stop(may_be_resumed=assignment.closing and not assignment.is_called_off)
 
     def _begin(self, unit: OrderedUnit) -> None:
         if unit.native is not None:

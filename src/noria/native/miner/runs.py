@@ -135,13 +135,13 @@ class CallOrder:
         self.runs.start(self, unit)
         return self.future
 
-    def stop(self, *, is_job_over: bool) -> None:
+    def stop(self, *, may_be_resumed: bool) -> None:
         """Withdraw the order."""
         self.future.cancel()
         running = self.runs.running.get(self.key)
         if running is not None and self in running.orders:
             running.orders.remove(self)
-            may_continue = is_job_over and self.call.is_resumable and not running.is_waiting
+            may_continue = may_be_resumed and self.call.is_resumable and not running.is_waiting
             if not running.orders and not may_continue:
                 self.runs.kill(self.key, "its order was cancelled")
 

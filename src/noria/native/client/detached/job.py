@@ -28,6 +28,7 @@ from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBook, OrderBookError
 from noria.native.client.detached.dealing import Dealer, queue_seconds
+from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.waiters import Waiters
 from noria.native.client.job import (
     BLOCK_SECONDS_MAX,
@@ -38,7 +39,6 @@ from noria.native.client.job import (
     WARN_SECONDS,
 )
 from noria.native.client.search import no_machine
-from noria.native.client.session import NativeSession
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address
@@ -165,7 +165,7 @@ class DetachedJob:
 
     async def serve(self, assignment: PrepaidAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages."""
-        await session.run(NativeSession(assignment, session.connection, self._on_unreadable).exchange)
+        await session.run(DetachedSession(assignment, session.connection, self._on_unreadable).exchange)
 
     def tick(self) -> float:
         """Deal the waiting calls, raise the caps, and check the time limits."""
