@@ -145,7 +145,7 @@ class Progress(_Message, frozen=True):
     """Pieces of a command's output, each with its stream, 1 or 2.
 
     The `exit_code` comes with the last of them, and only after a copy. If that copy has failed, or the
-    jail has ended first, `problem` says so.
+    jail has ended first, `problem` says so. Before the end, it says why the command is held up.
     """
 
     output: tuple[tuple[Literal[1, 2], Annotated[bytes, Meta(max_length=OUTPUT_BYTES_MAX)]], ...] = ()

@@ -11,13 +11,17 @@ from noria.hosting.client.terms import Terms
 from noria.hosting.hub import money
 from noria.hosting.messages import Logs
 from noria.network.errors import RequestRefused, RequestTimeout
+from noria.primitives.errors import BadArgument
 from noria.primitives.types import NOR
 from noria.services.client import consent, hosts, terms
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
+from noria.services.client.scripts import check_script
 from noria.services.client.starting import judge
 from noria.services.messages import Consent, Progress, ServiceStatus
 from noria.services.settings import ServiceSettings
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units.ids import blob_id
 from tests.cli.command import noria_here
 
 A, B, C, D, E = (bytes([number]) * 20 for number in range(1, 6))
@@ -80,7 +84,7 @@ async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
     lost = RequestTimeout("lost")
     service = Scripted({A: [lost, Progress(((1, b"a"),)), lost, Progress(((2, b"b"),), 3)]})
     shown = []
-    assert (await service.execute(["x"], lambda *piece: shown.append(piece))).exit_code == 3
+    assert (await service.execute(["x"], lambda *piece: shown.append(piece), print)).exit_code == 3
     assert shown == [(1, b"a"), (2, b"b")]
     assert [order.offset for order in service.asked] == [0, 0, 1, 1]
     assert len({order.id for order in service.asked}) == 1
@@ -89,12 +93,33 @@ async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
         ([lost, RequestRefused("no")], "may have run"),
     ]:
         with pytest.raises(HostsFailed, match=words):
-            await Scripted({A: script}).execute(["x"], print)
+            await Scripted({A: script}).execute(["x"], print, print)
+
+
+async def test_a_command_says_once_why_it_waits():
+    said = []
+    script = [Progress(problem="spent"), Progress(problem="spent"), Progress(), Progress((), 0)]
+    await Scripted({A: script}).execute(["x"], print, said.append)
+    assert said == ["the command waits (spent). Ctrl-C ends it"]
+
+
+@pytest.mark.parametrize("line", ["python fix.py", "./fix.py", "env A=b python3 -u fix.py x", "sh -e fix.py"])
+def test_a_script_that_was_edited_after_its_deployment_is_refused(line, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    version = Folder([Entry("app/fix.py", 3, (blob_id(b"old"),))])
+    check_script(line.split(), version)
+    (tmp_path / "fix.py").write_text("old")
+    check_script(line.split(), version)
+    (tmp_path / "fix.py").write_text("new")
+    check_script(["cat", "fix.py"], version)
+    check_script(["python", "/data/fix.py"], version)
+    with pytest.raises(BadArgument, match="differs from the deployed"):
+        check_script(line.split(), version)
 
 
 async def test_an_interruption_between_two_answers_stops_the_command():
     service = Scripted({A: [Progress(((1, b"a"),)), Progress()]})
-    task = asyncio.create_task(service.execute(["x"], lambda *_: task.cancel()))
+    task = asyncio.create_task(service.execute(["x"], lambda *_: task.cancel(), print))
     with pytest.raises(asyncio.CancelledError):
         await task
     assert [order.stops for order in service.asked] == [False, True]

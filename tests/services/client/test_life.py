@@ -17,7 +17,7 @@ from tests.node.networks import wait_for
 
 pytestmark = pytest.mark.long
 SERVER = """
-import os
+import os, signal, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -31,6 +31,7 @@ class Page(BaseHTTPRequestHandler):
         self.wfile.write(f"{os.environ['WORD']} VERSION".encode())
 
 
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(Path("farewell").touch()))
 print("serving VERSION")
 HTTPServer(("127.0.0.1", 0), Page).serve_forever()
 """
@@ -104,7 +105,14 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     assert "stays one while it is open" in fails("deploy", "tick.py", "--name", "dash")
 
     Path("app.py").write_text(SERVER.replace("VERSION", "two"))
-    assert "Anybody can visit it" in says(*DEPLOY, *COMMAND)
+    assert "differs from the deployed" in fails("app", "exec", "dash", "--", "app.py")
+    piped = noria("app", "exec", "dash", "--", "tee", "runs", stdin="data")
+    assert (piped.returncode, "gets no input" in piped.stderr) == (2, True), piped.stderr
+    Path("farewell").write_text("mine")
+    update = noria(*DEPLOY, *COMMAND)
+    assert "Anybody can visit it" in update.stdout, update.stderr
+    assert "does not see yours: farewell." in update.stderr
+    assert "repeat --every" in update.stderr
     assert visit(url) == "hello two"
 
     Path("app.py").write_text("raise SystemExit('broken on purpose')")

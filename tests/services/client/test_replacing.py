@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from noria.hosting.client.hosted_app import HostedApp
+from noria.hosting.client.hosted_app import HostedApp, Installed
 from noria.hosting.client.owner import HostsFailed, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.hub.views import State
@@ -30,7 +30,9 @@ def led_by(leader):
 def hosted(monkeypatch):
     """An open application whose hosts are silent."""
     monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
-    hosted = AsyncMock(report=Mock(), owner=Mock())
+    hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
+    hosted.owner().hidden.return_value = []
+    hosted.install.return_value = Installed(None, 1, 3, None, 0, [])
     hosted.lease.find_open.return_value = led_by(A)
     hosted.check_update.return_value = Survey({}, dict.fromkeys(HOSTS, "silent"), None, None)
     return hosted

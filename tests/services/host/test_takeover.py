@@ -19,6 +19,7 @@ from noria.network.errors import RequestRefused
 from noria.primitives.types import NOR
 from noria.services import messages as wire
 from noria.services.jail.data import lay_out
+from noria.services.messages import Progress
 from noria.services.pipe.channel import ChannelBroken, ChannelRefused
 from tests.hosting.chain import OWNER, PRICE
 from tests.services.host.group import BRISK, FAST, service_group
@@ -143,7 +144,10 @@ async def test_a_new_lease_begins_with_a_whole_allowance(tmp_path):
     async with service_group(tmp_path, BRISK) as group:
         await group.deploy()
         await group.until(lambda: all(map(group.supervisor, group.hosts)))
+        order = group.order("sleep 600")
+        assert (await group.call(order, Progress)).problem == ""
         group.supervisor().allowance.full_at = time.time() + 2 * 86_400
+        assert "used its allowance" in (await group.call(order, Progress)).problem
         await group.until(lambda: all(group.supervisor(host).allowance.is_spent for host in group.hosts))
         app = await group.chain.app()
         await group.chain.send(OWNER, reset_call(app.id, app.allowed))

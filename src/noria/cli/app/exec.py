@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import fcntl
 import getpass
 import os
 import sys
+import termios
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -25,6 +27,7 @@ from noria.services.client.hosted_service import HostedService, by_kind, open_ho
 
 PASSED: Final = "DJANGO_SUPERUSER_"
 """Variables with this prefix are meant for a command, wherever it runs."""
+NO_INPUT: Final = "a service's command gets no input: deploy the data as a file, or add </dev/null"
 
 app = typer.Typer()
 
@@ -108,12 +111,24 @@ async def _run_in_service(service: HostedService, words: list[str], variables: d
         "".join(line).encode()
     except UnicodeError:
         raise BadArgument("the command or one of its variables is not UTF-8") from None
+    if _has_piped_input():
+        raise BadArgument(NO_INPUT)
     end = await service.execute(line, show)
     code = end.exit_code or 0
-    if end.problem:
-        warn(f"the command has ended with the exit code {code}, but {end.problem}")
+    # A slow program may have written to the pipe only now.
+    problem = end.problem or (NO_INPUT if _has_piped_input() else "")
+    if problem:
+        warn(f"the command has ended with the exit code {code}, but {problem}")
     # A script must not take changes for safe that have no copy.
-    return 128 - code if code < 0 else code or int(bool(end.problem))
+    return 128 - code if code < 0 else code or int(bool(problem))
+
+
+def _has_piped_input() -> bool:
+    """Look without reading, because the bytes may be the rest of the caller's shell script."""
+    try:
+        return not os.isatty(0) and any(fcntl.ioctl(0, termios.FIONREAD, bytes(4)))
+    except OSError:
+        return False
 
 
 class _Terminal:

@@ -152,7 +152,7 @@ class HostedApp:
         if terms != Terms():
             self.report(
                 f"warning: {self.name} is open, so it keeps its budget and terms: "
-                "`noria app top-up` adds money"
+                "`noria app top-up` adds money, and other terms need `noria app close` and `restore`"
             )
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Installed:
@@ -318,7 +318,9 @@ class HostedApp:
             ) from None
         if (update := Update.decode(confirmed.head.roots.update)).root != version.id:
             self.report("the hosts serve these files already")
-        if hidden := await owner.hidden(version, confirmed):
+        # A service's last writes reach the state only before its new version starts.
+        hidden = [] if is_native else await owner.hidden(version, confirmed)
+        if hidden:
             self.report(
                 f"warning: the application has changed these files, so its state hides yours: "
                 f"{', '.join(hidden)}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
@@ -36,6 +37,7 @@ from noria.services.client.consent import Commands, check_seated, consenting
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
+from noria.services.client.scripts import check_script
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.client.starting import await_port
 from noria.services.client.terms import check_terms, promise
@@ -134,6 +136,8 @@ class HostedService:
                 f"be open to {'the public' if visitors == 'public' else visitors}: pass --visitors owner"
             )
         new = _Version(packed.version, packed.chunks, packed.settings).visited_by(visitors)
+        if previous and previous.settings.schedules and not new.settings.schedules:
+            self._report("warning: the scheduled commands end with this version, unless you repeat --every")
         if old:
             self._hosted.keep_terms(terms)
             await check_seated(self._hosts, old, new.settings, packed.foreign, self._report)
@@ -212,8 +216,11 @@ class HostedService:
         return lines_of(answers.values())
 
     async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> Progress:
-        """Do what `ServiceHosts.execute` describes."""
-        return await self._hosts.execute(words, show)
+        """Do what `ServiceHosts.execute` describes, unless `check_script` refuses."""
+        owner = self._hosted.owner(await self._lease.read())
+        if update := (await owner.survey()).update:
+            check_script(words, await owner.folder(update.root))
+        return await self._hosts.execute(words, show, self._report)
 
     # ------------------------------------------------------------ versions
 
@@ -248,15 +255,17 @@ class HostedService:
         installed = await self._install(new, show_log, state)
         failure = await await_port(self._hosts, installed.version, self._report)
         if failure is None:
-            return Serving(installed, new.settings)
+            hidden = await self._warn_of_hidden(new.folder)
+            return Serving(dataclasses.replace(installed, hidden=hidden), new.settings)
         reason = f"version {installed.version} does not serve: {failure.reason:.1000}"
         if not failure.is_own:
             raise OperationError(f"{reason}. It stays installed: see `noria app status {self.name}`")
         await self._show_log(marks, show_log)
         if previous is None or is_broken or previous.folder.entries == new.folder.entries:
+            earlier = f". `noria app rollback {self.name}` returns to earlier code" * (installed.version > 1)
             raise OperationError(
                 f"{reason}. Mend it and deploy again, which pays nothing twice, or take the rest of the "
-                f"budget back with `noria app close {self.name}`"
+                f"budget back with `noria app close {self.name}`{earlier}"
             )
         self._report(f"{reason}; returning to the previous code")
         back = await self._install(self._no_wider(previous, new), show_log)
@@ -267,6 +276,20 @@ class HostedService:
         raise OperationError(
             f"{reason}. The previous code serves again as version {back.version}, with the present data"
         )
+
+    async def _warn_of_hidden(self, version: Folder) -> list[str]:
+        """Name the files of a running version that its server does not see."""
+        owner = self._hosted.owner(await self._lease.read())
+        if not (confirmed := (await owner.survey()).confirmed):
+            self._report("warning: no host tells whether files that the server has changed hide yours")
+            return []
+        if hidden := await owner.hidden(version, confirmed):
+            self._report(
+                f"warning: the server has changed or deleted these files, so it does not see yours: "
+                f"{', '.join(hidden)}. To replace one, deploy it under another name, and run "
+                f"`noria app exec {self.name} -- cp NEW OLD`"
+            )
+        return hidden
 
     async def _install(self, version: _Version, show_log: ShowLog, state: Folder | None = None) -> Installed:
         return await self._hosted.install(

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from noria.bindings.members import non_members
+from noria.hosting.client.first_version import Say
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed
 from noria.hosting.hub.views import App
@@ -120,7 +121,9 @@ class ServiceHosts:
             await asyncio.sleep(PAUSE_SECONDS / 10)
         return "the copy takes too long"
 
-    async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> wire.Progress:
+    async def execute(
+        self, words: Sequence[str], show: Callable[[int, bytes], None], report: Say
+    ) -> wire.Progress:
         """Run a command in the server's jail at most once, and pass on its output. Return its end.
 
         A cancellation or a failure of `show` stops the command.
@@ -129,14 +132,15 @@ class ServiceHosts:
         leader, run = await self._jail()
         order = wire.Exec(run, secrets.token_bytes(16), tuple(words))
         try:
-            return await self._follow(leader, order, show)
+            return await self._follow(leader, order, show, report)
         except (asyncio.CancelledError, OSError):
             await self.ask_all([leader], replace(order, stops=True), wire.Progress)
             raise
 
     async def _follow(
-        self, leader: Address, order: wire.Exec, show: Callable[[int, bytes], None]
+        self, leader: Address, order: wire.Exec, show: Callable[[int, bytes], None], report: Say
     ) -> wire.Progress:
+        told = ""
         offset = 0
         may_have_run = False
         heard = time.monotonic()
@@ -158,6 +162,9 @@ class ServiceHosts:
                 show(stream, data)
             if progress.exit_code is not None:
                 return progress
+            if progress.problem and progress.problem != told:
+                report(f"the command waits ({progress.problem:.300}). Ctrl-C ends it")
+            told = progress.problem
             await asyncio.sleep(PAUSE_SECONDS / 10)
 
     async def _jail(self) -> tuple[Address, bytes]:

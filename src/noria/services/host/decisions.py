@@ -36,7 +36,7 @@ class Hold:
 
 FROZEN: Final = Hold(Action.CLOSE, 402, "the service's budget is used up: its owner can top it up")
 HALTED: Final = Hold(Action.CLOSE, 503, "the owner is closing or restoring the service")
-SPENT: Final = Hold(Action.PAUSE, 429, "the service has used its allowance for now: try later")
+SPENT: Final = Hold(Action.PAUSE, 429, "the service has used its allowance, and pauses for about 15 minutes")
 FENCED: Final = Hold(Action.PAUSE, 503, "the running host has no word from the other hosts", is_brief=True)
 UNCONFIRMED: Final = Hold(Action.PAUSE, 503, "the other hosts have not confirmed the use", is_brief=True)
 
