@@ -169,7 +169,9 @@ class Settler:
         assignment.job = job
         assignment.on_chain = on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
-            assignment.is_called_off = assignment.is_detached and head.timestamp < job.deadline
+            if assignment.is_detached:
+                # `head` is older than `job`, which may have expired since.
+                assignment.is_called_off = (await self._access.head()).timestamp < job.deadline
             assignment.closing = True
         if on_chain.next_index > record.next_index:
             # The journal is out of date: the chain has receipts that it lacks.
