@@ -2,7 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import DEFAULT, AsyncMock, Mock
 
 import pytest
 
@@ -90,6 +90,22 @@ async def test_closing_ends_if_the_running_host_dies_during_the_backup(hosted):
         await service.close()
 
 
+async def test_data_that_is_set_aside_during_the_backup_is_saved_once(hosted):
+    service = hosted_service.HostedService(hosted)
+    answers = {A: ServiceStatus("running"), B: ServiceStatus("standby", left_at=5)}
+    service._hosts.standing.return_value = Standing(led_by(A), answers, {})
+    service._hosts.take_copy.return_value = ""
+    service._save_set_aside = AsyncMock()
+
+    async def close(force, flush):
+        answers[C] = ServiceStatus("standby", left_at=9)
+        await flush()
+
+    hosted.close = close
+    await service.close()
+    assert [call.args[1] for call in service._save_set_aside.call_args_list] == [B, C]
+
+
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize(("later", "saved"), [("old", ["old"]), ("new", ["old", "new"])])
 async def test_what_was_written_during_the_backup_is_saved_too(closes, later, saved, monkeypatch):
@@ -107,8 +123,13 @@ async def test_what_was_written_during_the_backup_is_saved_too(closes, later, sa
     hosted.save_here = files.append
     transaction = hosted.lease.close if closes else hosted.lease.reset
 
+    def transact(*_):
+        assert files == saved
+        return DEFAULT
+
+    transaction.side_effect = transact
+
     async def flush():
-        transaction.assert_not_called()
         owner.survey.return_value = SimpleNamespace(is_blank=False, roots=later)
 
     if closes:

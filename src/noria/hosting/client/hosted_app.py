@@ -198,11 +198,7 @@ class HostedApp:
         if terms != Terms(miners=terms.miners):
             self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
         await self.lease.quote(old.price, allowed)
-        saved = await self._save_first(force)
-        if flush:
-            await flush()
-        if saved.roots:  # Visitors could still write during the download.
-            await self._save_first(force, saved)
+        saved = await self._save_latest(force, flush)
         # Blank hosts are those of a restore that was interrupted.
         if not saved.is_blank or allowed != old.allowed:
             await self.lease.reset(old, allowed)
@@ -229,9 +225,7 @@ class HostedApp:
     async def close(self, *, force: bool = False, flush: Flush | None = None) -> Closing:
         """Save a backup as `restore` does, and end the application. Call `refund` afterwards."""
         is_open = (await self.lease.read()).state == State.OPEN
-        saved = await self._save_first(force) if is_open else None
-        if flush:
-            await flush()
+        saved = await self._save_latest(force, flush) if is_open else None
         record = await self.lease.close()
         if saved:  # Visitors could still write until the transaction.
             await self._save_first(True, saved)
@@ -341,11 +335,20 @@ class HostedApp:
             backup.save(path, self.key)
         return path
 
+    async def _save_latest(self, force: bool, flush: Flush | None) -> Survey:
+        """Save a backup, and a second one if visitors have written during its download."""
+        saved = await self._save_first(force)
+        if flush:
+            await flush()
+        return await self._save_first(force, saved) if saved.roots else saved
+
     async def _save_first(self, force: bool, saved: Survey | None = None) -> Survey:
         """Save a backup in the current folder before the state is destroyed, unless it is `saved`."""
         owner = self.owner(await self.lease.read())
         survey = await owner.survey()
-        if not survey.is_blank and not (saved and survey.roots in (None, saved.roots)):
+        if saved and (survey.roots == saved.roots or (force and survey.roots is None)):
+            return saved
+        if not survey.is_blank:
             try:
                 self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
             except (HostsFailed, HttpError, OperationError) as error:

@@ -8,7 +8,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -320,15 +319,26 @@ class HostedService:
     @asynccontextmanager
     async def _stopped(self, force: bool) -> AsyncIterator[Flush]:
         """Stop the server for a block that ends its hosts' work. If the block fails, the server continues."""
-        standing = await self._hosts.standing(with_former=True)
-        for host in (host for host, each in standing.answers.items() if each.left_at):
-            await self._save_set_aside(standing.app, host, force)
+        saved_at: dict[Address, int] = {}
+
+        async def save_all_set_aside() -> None:
+            standing = await self._hosts.standing(with_former=True)
+            for host, status in standing.answers.items():
+                if status.left_at not in (0, saved_at.get(host)):
+                    await self._save_set_aside(standing.app, host, force)
+                    saved_at[host] = status.left_at
+
+        async def flush() -> None:
+            await self._stop(force)
+            await save_all_set_aside()
+
+        await save_all_set_aside()
         self._report("stopping the server, and copying its data")
         await self._stop(force)
         renewing = asyncio.create_task(self._keep_stopped())
         try:
             try:
-                yield partial(self._stop, force)
+                yield flush
             finally:
                 await stop_tasks([renewing])
         except Error:
