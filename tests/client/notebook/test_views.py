@@ -114,6 +114,7 @@ def test_a_kernel_without_widgets_shows_one_bar_that_it_updates(tmp_path):
             with noria.Executor.local(1) as executor:
                 future = executor.submit(spin)
                 is_shown.wait(100)
+                executor.submit(abs, -1)
                 future.stop()
             future
         """
@@ -122,6 +123,6 @@ def test_a_kernel_without_widgets_shows_one_bar_that_it_updates(tmp_path):
     assert first[0] == "display_data"
     assert 'value="0" max="1"' in first[1]
     assert {kind for kind, _ in later} == {"update_display_data"}
-    assert 'value="1" max="1"' in later[-1][1]
+    assert 'value="1" max="2"' in later[-1][1], "the cancelled call does not count"
     assert Page(output.html).texts == ["spin()", "State", "cancelled"]
     assert output.printed == ""
