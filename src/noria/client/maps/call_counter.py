@@ -11,7 +11,7 @@ from typing import Any
 class CallCounter:
     """A thread-safe counter of calls.
 
-    `cancelled` counts those of the `ended` calls that nobody waits for. `reading` holds the bytes of files
+    `cancelled` counts those of the `ended` calls that were cancelled. `reading` holds the bytes of files
     that are hashed, and their total.
     """
 

@@ -17,7 +17,7 @@ class Allowance:
     Attributes
     ----------
     full_at
-        When the bucket is whole again, by all that this host knows. It falls only with the clock.
+        When the bucket is whole again, by all that this host knows. Only the clock and `refill` lower it.
     is_spent
         Whether the bucket has run empty, and less than 1 % has returned since.
     """
