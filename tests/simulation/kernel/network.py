@@ -1,0 +1,183 @@
+"""Stands in for libp2p: requests are late, answers get lost, and computers are cut off."""
+
+import asyncio
+import math
+import random
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from types import SimpleNamespace
+
+from noria.network.config import ProtocolSpec
+from noria.network.errors import (
+    DialFailed,
+    MessageTooLong,
+    PeerNotConnected,
+    ProtocolUnsupported,
+    Refusal,
+    RequestRefused,
+    RequestTimeout,
+)
+from noria.network.transport import Handler, Request
+from tests.simulation.kernel.processes import Computer, current, report_crash
+from tests.simulation.kernel.trace import now, say
+
+LATENCY_SECONDS = 0.001, 0.03
+NOTICE_SECONDS = 1.0
+"""A request that waits for its answer notices a cut within this time."""
+
+
+@dataclass(frozen=True)
+class _Fault:
+    computer: Computer
+    others: Collection[Computer] | None
+    until: float
+    is_cut: bool = False
+    delay_seconds: float = 0.0
+    loss: float = 0.0
+
+    def affects(self, one: Computer, other: Computer | None) -> bool:
+        if now() >= self.until or one is other or self.computer not in (one, other):
+            return False
+        return self.others is None or (other if one is self.computer else one) in self.others
+
+
+class Network:
+    """Each fault lies between a computer and `others`, and ends by itself.
+
+    Without `others`, it lies between that computer and everything, including the chain.
+    """
+
+    def __init__(self, dice: random.Random) -> None:
+        self.transports: dict[str, SimulatedTransport] = {}
+        self._dice = dice
+        self._faults: list[_Fault] = []
+
+    def cut(self, computer: Computer, seconds=math.inf, others=None) -> None:
+        """Close the connections."""
+        self._add("is cut off", _Fault(computer, others, now() + seconds, is_cut=True))
+
+    def delay(self, computer: Computer, by: float, seconds=math.inf, others=None) -> None:
+        """Make each answer later by some seconds."""
+        self._add(f"is {by} s late", _Fault(computer, others, now() + seconds, delay_seconds=by))
+
+    def lose(self, computer: Computer, share: float, seconds=math.inf, others=None) -> None:
+        """Lose a share of the answers. Their requests have taken effect."""
+        self._add(f"loses {share:.0%} of answers", _Fault(computer, others, now() + seconds, loss=share))
+
+    def heal(self) -> None:
+        """End all faults."""
+        say("the network heals")
+        self._faults.clear()
+
+    def _add(self, words: str, fault: _Fault) -> None:
+        others = "all" if fault.others is None else ", ".join(each.name for each in fault.others)
+        say(f"{fault.computer.name} {words} towards {others} for {fault.until - now():g} s")
+        self._faults = [each for each in self._faults if each.until > now()] + [fault]
+
+    def is_cut(self, one: Computer, other: Computer | None = None) -> bool:
+        """Return whether a computer cannot reach another one, or else the chain."""
+        return any(each.is_cut and each.affects(one, other) for each in self._faults)
+
+    async def carry_request(self) -> None:
+        await asyncio.sleep(self._dice.uniform(*LATENCY_SECONDS))
+
+    async def carry_answer(self, one: Computer, other: Computer | None = None) -> bool:
+        """Wait while an answer travels, and return whether it arrives."""
+        faults = [each for each in self._faults if each.affects(one, other)]
+        await asyncio.sleep(self._dice.uniform(*LATENCY_SECONDS) + sum(each.delay_seconds for each in faults))
+        is_lost = any(self._dice.random() < each.loss for each in faults)
+        return not is_lost and not self.is_cut(one, other)
+
+
+class SimulatedTransport:
+    """The running process's `TransportProtocol`, without gossip. It is connected to all that it can reach."""
+
+    addresses = ()
+
+    def __init__(self, network: Network, peer_id: str, protocols: Iterable[ProtocolSpec]) -> None:
+        self.network = network
+        self.peer_id = peer_id
+        self.process = current()
+        self._protocols = {each.name: each for each in protocols}
+        self._handlers: dict[str, Handler] = {}
+        network.transports[peer_id] = self
+
+    def serve(self, protocol: str, handler: Handler) -> None:
+        self._handlers[protocol] = handler
+
+    def is_connected(self, peer: str) -> bool:
+        return self._reach(peer) is not None
+
+    def peers(self) -> list[SimpleNamespace]:
+        reached = [each for each in self.network.transports if each != self.peer_id and self._reach(each)]
+        return [SimpleNamespace(peer=each, relayed=False) for each in reached]
+
+    async def dial(self, address: str) -> str:
+        await self.network.carry_request()
+        peer = address.rpartition("/p2p/")[2]
+        if not self.is_connected(peer):
+            raise DialFailed(f"{address}: connection refused")
+        return peer
+
+    def score(self, peer: str, delta: float, reason: str) -> None:
+        say("scores", peer, delta, reason)
+
+    async def close(self) -> None:
+        if self.network.transports.get(self.peer_id) is self:
+            del self.network.transports[self.peer_id]
+
+    async def request(self, peer: str, protocol: str, data: bytes, *, timeout_seconds=None) -> bytes:
+        spec = self._protocols[protocol]
+        if len(data) > spec.request_bytes_max:
+            raise MessageTooLong(f"the request has {len(data)} bytes")
+        self.process.step("request")
+        try:
+            async with asyncio.timeout(min(timeout_seconds or math.inf, spec.timeout_seconds)):
+                answer = await self._exchange(peer, Request(protocol, self.peer_id, data))
+        except TimeoutError:
+            raise RequestTimeout("the request has timed out") from None
+        self.process.step("answer")
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    def _reach(self, peer: str) -> "SimulatedTransport | None":
+        other = self.network.transports.get(peer)
+        if other is None or other.process.is_dead:
+            return None
+        return None if self.network.is_cut(self.process.computer, other.process.computer) else other
+
+    async def _exchange(self, peer: str, request: Request) -> bytes | Exception:
+        await self.network.carry_request()
+        if (other := self._reach(peer)) is None:
+            raise PeerNotConnected("the peer is not connected")
+        # The handler is the other process's task, so it goes on if this one gives up or dies.
+        handling = other.process.spawn(other._answer(request))
+        while not handling.done() and self._reach(peer) is other:
+            await asyncio.wait([handling], timeout=NOTICE_SECONDS)
+        is_answered = handling.done() and not handling.cancelled() and handling.exception() is None
+        if not (
+            is_answered and await self.network.carry_answer(self.process.computer, other.process.computer)
+        ):
+            raise PeerNotConnected("the connection has closed")
+        return handling.result()
+
+    async def _answer(self, request: Request) -> bytes | Exception:
+        if request.protocol not in self._protocols:
+            return ProtocolUnsupported("the peer does not support the protocol")
+        if request.protocol not in self._handlers:
+            return RequestRefused("not served")
+        try:
+            async with asyncio.timeout(self._protocols[request.protocol].timeout_seconds):
+                answer = await self._handlers[request.protocol](request)
+        except Refusal as refusal:
+            answer = RequestRefused(str(refusal).encode()[:256].decode(errors="ignore"))
+        except TimeoutError:
+            answer = RequestRefused("it took too long")
+        except Exception as error:
+            # A full disk may fail any handler, and the real transport then refuses in the same way.
+            if self.process.computer.free_bytes and not self.process.is_dead:
+                report_crash(error)
+            answer = RequestRefused("it failed")
+        self.process.step("response")
+        return answer
