@@ -24,7 +24,7 @@ SERVER_SECONDS: Final = 600.0
 QUIET_SECONDS: Final = 24 * 3_600.0
 """How long a response without a length, such as an event stream, may be silent."""
 LINGER_SECONDS: Final = 30.0
-"""How long an upload may continue after its complete response."""
+"""How long an upload may continue after the end of its response."""
 REPLAY_BYTES_MAX: Final = 2 * MIB
 """So much of a body is kept until the response begins, in case the host turns out not to lead."""
 _UPLOADS: Final = ("POST", "PUT", "PATCH")
@@ -125,17 +125,25 @@ class RequestRelay:
         await self._deliver({"type": "http.response.start", "status": head.status, "headers": headers})
         seconds = SERVER_SECONDS if head.values(b"content-length") else QUIET_SECONDS
         while True:
-            async with asyncio.timeout(seconds):
-                piece = await reader.piece()
+            try:
+                async with asyncio.timeout(seconds):
+                    piece = await reader.piece()
+            except (ChannelBroken, HttpError):
+                await self._linger()
+                raise
             if not piece:
                 break
             await self._deliver({"type": "http.response.body", "body": piece, "more_body": True})
-        # Closing a connection with unread bytes would reset it, and could cost the visitor this response.
+        await self._linger()
+        if self._is_sent.is_set():
+            channel.end()
+        await self._deliver({"type": "http.response.body"})
+
+    async def _linger(self) -> None:
+        """Let the upload finish. A close with unread bytes is a reset, which can cost the response."""
         with suppress(TimeoutError):
             async with asyncio.timeout(LINGER_SECONDS):
                 await self._is_sent.wait()
-                channel.end()
-        await self._deliver({"type": "http.response.body"})
 
     async def _deliver(self, message: Message) -> None:
         async with asyncio.timeout(DOWNLOAD_SECONDS):

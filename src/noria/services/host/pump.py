@@ -25,7 +25,9 @@ async def pump(
     """Work until the server ends or either side fails, and close the socket. The caller closes the channel.
 
     Each write to the server follows a return of `gate`. The channel gets its `end` only if the server has
-    closed in good order. The kernel does that for a killed process too, so `has_died` decides.
+    closed in good order. The kernel does that for a killed process too, so `has_died` decides. Otherwise
+    the channel is aborted, but only after all that the server has sent: a server that refuses an upload
+    answers, and then resets the connection by closing it with unread bytes.
     """
     loop = asyncio.get_running_loop()
     is_reset = False
@@ -47,16 +49,21 @@ async def pump(
         await asyncio.Event().wait()
 
     async def outward() -> None:
-        nonlocal is_clean
-        while data := await loop.sock_recv(server, READ_BYTES):
-            await channel.write(data)
-            await asyncio.sleep(0)
-        if not is_reset and not await has_died():
+        nonlocal is_clean, is_reset
+        try:
+            while data := await loop.sock_recv(server, READ_BYTES):
+                await channel.write(data)
+                await asyncio.sleep(0)
+        except OSError:
+            is_reset = True
+        if is_reset or await has_died():
+            await channel.flush()
+        else:
             channel.end()
             is_clean = True
 
     try:
-        with suppress(ChannelBroken, OSError):
+        with suppress(ChannelBroken):
             await race(inward(), outward())
     finally:
         if not is_clean:

@@ -28,7 +28,7 @@ class ChannelBroken(Error):
 
 
 class Channel:
-    """A stream of bytes. Its user calls `read`, `write`, `end` and `close`; the rest is for the pipe.
+    """A stream of bytes. Its user calls `read`, `write`, `flush`, `end` and `close`. The pipe calls the rest.
 
     Attributes
     ----------
@@ -113,6 +113,12 @@ class Channel:
         finally:
             self._unfinished_writes -= 1
             self._on_change(self)
+
+    async def flush(self) -> None:
+        """Wait until the written bytes have left, or nobody will read them. An abort would overtake them."""
+        while self._outbox:
+            self._writable.clear()
+            await self._writable.wait()
 
     def end(self) -> None:
         """Write no more. The other side reads ``b""`` after the last byte."""
