@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
+from contextlib import suppress
 from typing import Any
 
 
@@ -18,6 +21,7 @@ class CorkedTransport(asyncio.Transport):
         self._transport = transport
         self._loop = loop
         self._held: list[bytes | bytearray | memoryview] = []
+        self._is_unframed = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """Buffer the data and schedule a flush."""
@@ -43,7 +47,23 @@ class CorkedTransport(asyncio.Transport):
     def abort(self) -> None:
         """Close immediately and discard the buffer."""
         self._held.clear()
+        if self._is_unframed:
+            self._set_reset_on_close(is_on=True)
         self._transport.abort()
+
+    def begin_unframed(self) -> None:
+        """Begin a message that ends with the connection. Each close is now a reset, also at a crash."""
+        self._is_unframed = True
+        self._set_reset_on_close(is_on=True)
+
+    def end_unframed(self) -> None:
+        """Let `close` end that message in good order. `abort` still resets, because it may drop bytes."""
+        self._set_reset_on_close(is_on=False)
+
+    def _set_reset_on_close(self, *, is_on: bool) -> None:
+        if (handle := self._transport.get_extra_info("socket")) is not None:
+            with suppress(OSError):  # The connection is lost already.
+                handle.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_on, 0))
 
     def is_closing(self) -> bool:
         """Return whether the transport is closing or closed."""
