@@ -33,11 +33,15 @@ Headers: TypeAlias = list[tuple[bytes, bytes]]
 
 
 class HttpError(Error):
-    """A request gets no response from its application. The message is meant for the visitor."""
+    """A request gets no response from its application. The message is meant for the visitor.
 
-    def __init__(self, status: int, message: str) -> None:
+    `retry_seconds` is the time after which the same request may succeed, if that is known.
+    """
+
+    def __init__(self, status: int, message: str, retry_seconds: int | None = None) -> None:
         super().__init__(message)
         self.status = status
+        self.retry_seconds = retry_seconds
 
 
 @dataclass(frozen=True, slots=True)

@@ -148,17 +148,41 @@ async def test_the_largest_bodies_pass_in_both_directions():
     assert app.seen[0].body == bytes(BODY_BYTES_MAX)
 
 
-async def test_a_visitor_has_a_burst_of_ten_seconds_and_does_not_use_up_anothers(app, monkeypatch):
+@pytest.mark.slow
+async def test_a_large_page_and_its_reload_pass_but_a_flood_is_bounded(app, monkeypatch):
     async with front(app, proxy=("127.0.0.1",)) as port:
 
-        async def visit(address):
-            return status_of(await exchange(port, ask(b"X-Forwarded-For: " + address)))
+        async def visit(count, network=b"fd00::"):
+            """Return how many requests pass. They vary the address, its header and the application."""
+            head = b"GET / HTTP/1.1\r\nHost: app%d.localhost\r\nX-Forwarded-For: 192.0.2.%d, %b%x\r\n\r\n"
+            heads = b"".join(head % (each, each % 256, network, each) for each in range(count - 1))
+            received = await exchange(port, heads + ask(b"X-Forwarded-For: " + network))
+            passed = received.count(b"HTTP/1.1 200")
+            assert (b"HTTP/1.1 429" in received) == (b"retry-after: 1\r\n" in received) == (passed < count)
+            return passed
 
         loop = asyncio.get_running_loop()
+        now = float(int(loop.time()))
         with monkeypatch.context() as patch:
-            patch.setattr(loop, "time", lambda now=loop.time(): now)  # noqa: B008
-            assert [await visit(b"fd00::%x" % each) for each in range(101)] == [200] * 100 + [429]
-            assert await visit(b"fd00:0:0:1::1") == 200
+            patch.setattr(loop, "time", lambda: now)
+            assert [await visit(400), await visit(400)] == [400, 400]
+            assert [await visit(201), await visit(1), await visit(1)] == [200, 0, 0]
+            assert await visit(1, b"fd00:0:0:1::") == 1
+            now += 3
+            assert await visit(31) == 30
+            now += 3_600
+            assert await visit(1_001) == 1_000
+    assert len(app.seen) == 2_031
+
+
+async def test_a_spent_application_names_no_time_to_retry_that_nobody_knows():
+    async def spent(_request):
+        raise HttpError(429, "The application has used its allowance.")
+
+    async with front(spent) as port:
+        received = await exchange(port, ask())
+    assert status_of(received) == 429
+    assert b"retry-after" not in received
 
 
 async def test_a_slow_body_times_out_and_releases_its_memory(app, monkeypatch):

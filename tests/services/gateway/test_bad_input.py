@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
+from noria.hosting.gateway import front
 from noria.services.gateway import services
 from noria.services.tickets import sign_ticket
 from tests.services.gateway.scene import OWNER, running_script, until
@@ -39,6 +40,7 @@ async def test_text_after_a_ticket_does_not_reach_the_cookie(start, ask):
 
 async def test_an_expelled_member_gets_the_rate_limit_of_a_public_service(start, ask, monkeypatch):
     monkeypatch.setattr(services, "VERDICT_SECONDS", 0)
+    monkeypatch.setattr(front, "BURST_SECONDS", 10)
     scene = await start(running_script(greet), rate=1)
     headers = {"cookie": f"noria-login={await ticket_of(scene)}"}
     assert {(await ask(scene.port, headers=headers)).status_code for _ in range(15)} == {204}

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 from starlette.responses import HTMLResponse
 
+from noria.hosting.gateway import front
 from noria.primitives.errors import BadArgument
 from noria.services.client.opening import CannotOpen, Link, await_expiry, make_link, parse_origin
 from noria.services.tickets import LIFE_SECONDS, sign_ticket
@@ -118,7 +119,8 @@ async def test_a_shared_domain_takes_logins_only_over_https(start, ask, page):
     assert f"noria app open dash --via https://{host}\n" in visits[1].text
 
 
-async def test_only_an_accepted_login_lifts_the_rate_limit(start, ask, page):
+async def test_only_an_accepted_login_lifts_the_rate_limit(start, ask, page, monkeypatch):
+    monkeypatch.setattr(front, "BURST_SECONDS", 10)
     scene = await start(running_uvicorn(page), rate=1)
     for key, expected in ((OWNER, {200}), (STRANGER, {200, 429})):
         headers = {"cookie": f"noria-login={await ticket_of(scene, key=key)}"}

@@ -10,6 +10,8 @@ import httpx
 import pytest
 
 from noria.services.gateway import pipes, requests
+from noria.services.host.decisions import SPENT
+from noria.services.pipe.channel import ChannelRefused
 from tests.hosting.gateway import serving
 from tests.services.gateway.scene import FIRST, SECOND, running_script, running_uvicorn, until
 
@@ -161,6 +163,38 @@ async def test_a_malformed_or_short_response_never_seems_complete(start, ask):
                 await ask(scene.port)
 
     await asyncio.gather(*map(check, heads + bodies))
+
+
+@pytest.mark.parametrize("is_whole", [True, False])
+async def test_an_http_1_0_client_gets_no_chunks_and_a_reset_if_the_body_breaks_off(start, is_whole):
+    go_on = asyncio.Event()
+
+    async def handle(_reader, writer):
+        writer.write(CHUNKED + b"5\r\nfirst\r\n")
+        await go_on.wait()
+        writer.write(b"4\r\nlast\r\n0\r\n\r\n" if is_whole else b"")
+
+    scene = await start(running_script(handle))
+    reader, writer = await asyncio.open_connection("127.0.0.1", scene.port)
+    writer.write(b"GET / HTTP/1.0\r\nHost: dash.localhost\r\nConnection: keep-alive\r\n\r\n")
+    assert await reader.readuntil(b"first") == OK + b"connection: close\r\n\r\nfirst"
+    go_on.set()
+    if is_whole:
+        assert await reader.read() == b"last"
+    else:
+        with pytest.raises(ConnectionResetError):
+            await reader.read()
+    writer.close()
+
+
+async def test_a_spent_service_names_the_length_of_its_pause(start, ask):
+    async def refuse(*_):
+        raise ChannelRefused(SPENT.status, SPENT.reason)
+
+    scene = await start(answering(OK))
+    scene._serve = refuse
+    response = await ask(scene.port)
+    assert (response.status_code, response.headers["retry-after"]) == (429, "864")
 
 
 @pytest.mark.parametrize("fault", ["the host ends", "another leads", "the host is expelled"])

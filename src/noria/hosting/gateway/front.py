@@ -41,6 +41,12 @@ BODY_SECONDS: Final = 30.0
 """The time to send a request's body, or to read one MiB of a response."""
 HELD_BYTES_MAX: Final = 256 * MIB
 """The limit for all bodies in transit. Those of one piece always pass."""
+BURST_SECONDS: Final = 100
+"""For how long a visitor may save requests up.
+
+The default rate then allows 1,000 at once. A notebook's page has some hundreds of files, and a reload asks
+for each of them again.
+"""
 STREAMS_MAX: Final = 256
 """The open requests and WebSockets to native services of one visitor without a login."""
 _PIECE_BYTES: Final = 256 * 1024
@@ -68,7 +74,7 @@ class Front:
         self._answer = answer
         self._settings = settings
         self._streams = streams
-        self._rate = RateLimit(Budget(settings.rate, 10 * settings.rate), _VISITORS_MAX)
+        self._rate = RateLimit(Budget(settings.rate, BURST_SECONDS * settings.rate), _VISITORS_MAX)
         self._streaming = Counter[bytes]()
         self._held = 0
 
@@ -162,7 +168,8 @@ class Front:
     def _count(self, visitor: str) -> None:
         rate = self._settings.rate
         if rate and not self._rate.take(_subscriber(visitor)):
-            raise HttpError(429, f"Your address may send {rate} requests a second. Try again later.")
+            message = f"Your address may send {rate} requests a second. Try again later."
+            raise HttpError(429, message, retry_seconds=1)
 
     def _clean(self, scope: Scope, last: dict[bytes, bytes], visitor: str, scheme: str) -> Arrival:
         settings = self._settings
@@ -242,8 +249,9 @@ class _Upload:
 
 def _error_page(error: HttpError, *, closes: bool) -> HttpResponse:
     headers = [*_PLAIN, *PRIVATE_PAGE]
-    if error.status in (429, 503):
-        headers.append((b"retry-after", b"1"))
+    # Status 503 mostly means a takeover or a full queue, which soon pass.
+    if seconds := error.retry_seconds or (1 if error.status == 503 else None):
+        headers.append((b"retry-after", b"%d" % seconds))
     if closes:
         headers.append((b"connection", b"close"))
     text = f"{error.status} {HTTPStatus(error.status).phrase}\n\n{error}\n"

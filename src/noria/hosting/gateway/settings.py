@@ -34,7 +34,7 @@ class GatewaySettings:
     proxy
         Addresses or networks of the reverse proxies whose forwarding headers count.
     rate
-        Requests a second for each visitor, who may save them up for ten seconds. 0 sets no limit.
+        Requests a second for each visitor, who may save them up for 100 seconds. 0 sets no limit.
     """
 
     domain: str = "localhost"

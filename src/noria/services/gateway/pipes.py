@@ -19,6 +19,8 @@ from noria.hosting.messages import encode
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.text import one_line
 from noria.primitives.types import Address, Hash32
+from noria.services.host.allowance import STEP_SECONDS
+from noria.services.host.decisions import SPENT
 from noria.services.messages import Opening, Pull, Push, ServiceCall
 from noria.services.pipe.channel import Channel, ChannelBroken, ChannelRefused
 from noria.services.pipe.client import PipeClient
@@ -33,7 +35,7 @@ PROBE_SECONDS: Final = 30.0
 _HOSTS_MAX: Final = 4_096
 _DIAL_SECONDS: Final = 5.0
 _NOT_LEADING: Final = 421
-_REFUSALS: Final = (401, 402, 403, 429, 503)
+_REFUSALS: Final = (401, 402, 403, 503)
 
 _T = TypeVar("_T")
 
@@ -118,6 +120,9 @@ class Pipes:
             reason = one_line(refusal.reason[:2_000])
             if refusal.status == _NOT_LEADING:
                 raise _NoLeader(reason) from None
+            if refusal.status == SPENT.status:
+                # A refusal does not say when the pause began, so this is the length of a whole one.
+                raise HttpError(refusal.status, reason, round(STEP_SECONDS)) from refusal
             raise HttpError(refusal.status if refusal.status in _REFUSALS else 502, reason) from None
         except ChannelBroken as error:
             if not channel.is_sent:
