@@ -67,13 +67,15 @@ class ServiceStatus(_Message, frozen=True):
     port, restarts, exit_code
         The server's port, or 0; how often this version's server has ended here, and its last exit code.
     has_served
-        Whether this version has opened its port on this host.
+        Whether this version has answered an HTTP request on this host.
     copied_at
         The Unix time at which the confirmed copy was last known to equal ``/data``.
     skipped
         Some paths of ``/data`` that are not copied, such as links.
     left_at
         The Unix time at which this host has set newer data aside, or 0.
+    awaits_answers
+        False for a host of release 0.4.0, whose server is ``running`` as soon as it opens its port.
     """
 
     phase: Phase
@@ -88,6 +90,7 @@ class ServiceStatus(_Message, frozen=True):
     copied_at: Number = 0
     skipped: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
     left_at: Number = 0
+    awaits_answers: bool = False
 
 
 class Opening(_Message, frozen=True):

@@ -35,6 +35,12 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit(Path("farewell").touch()))
 print("serving VERSION")
 HTTPServer(("127.0.0.1", 0), Page).serve_forever()
 """
+PORT_FIRST = """
+import socket
+listener = socket.create_server(("127.0.0.1", 0))
+visitor = listener.accept()
+raise SystemExit("broken on purpose")
+"""
 DEPLOY = ("deploy", "--native", "--name", "dash", "--memory", "256MiB", "--env-file", ".env")
 COMMAND = ("--", "python", "app.py")
 
@@ -115,7 +121,7 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     assert "repeat --every" in update.stderr
     assert visit(url) == "hello two"
 
-    Path("app.py").write_text("raise SystemExit('broken on purpose')")
+    Path("app.py").write_text(PORT_FIRST)
     failure = fails(*DEPLOY, "--visitors", "members", *COMMAND)
     assert "broken on purpose" in failure
     assert "The previous code serves again as version 4" in failure
@@ -143,7 +149,8 @@ def test_a_dead_hosts_newer_data_is_saved_and_restored_with_a_package_that_no_in
     Path(".env").write_text("WORD=hello")
     Path("app.py").write_text("import greetings\n" + SERVER.replace("VERSION", "{greetings.WORD}", 1))
     # The fork server would not read the new path.
-    first = noria(*DEPLOY, "--visitors", "public", "--budget", "2000 NOR", "--json", *COMMAND, stdin="\n")
+    new = ("--visitors", "public", "--budget", "2000 NOR", "--check", "/")
+    first = noria(*DEPLOY, *new, "--json", *COMMAND, stdin="\n")
     assert first.returncode == 0, first.stderr
     assert "sent as source, because miners cannot install them: greetings" in first.stderr
     assert visit(json.loads(first.stdout)["url"]) == "hello sent"
@@ -170,7 +177,7 @@ def test_a_dead_hosts_newer_data_is_saved_and_restored_with_a_package_that_no_in
     processes.start_nodes(nodes, [node])
     wait_for("data is set aside", lambda: f"--from-host {old}" in says("app", "status", "dash"), 120, pause=1)
     says("app", "backup", "dash", "newer.tar", "--from-host", old)
-    assert (saved(Path("newer.tar"), "visits"), saved(Path("newer.tar"), "newer")) == (b"x", b"uncopied")
+    assert (saved(Path("newer.tar"), "visits"), saved(Path("newer.tar"), "newer")) == (b"xx", b"uncopied")
     says("app", "restore", "dash", "newer.tar", "--now")
     assert says("app", "exec", "dash", "--", "cat", "newer") == "uncopied"
     assert says("app", "get", "dash", "/") == "hello sent"

@@ -49,7 +49,7 @@ async def test_a_restore_keeps_the_named_miners_and_does_not_guess_the_visitors(
         return named or [*HOSTS, bytes(20)]
 
     monkeypatch.setattr(hosted_service, "consenting", consenting)
-    monkeypatch.setattr(hosted_service, "await_port", AsyncMock(return_value=None))
+    monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(return_value=None))
     public = ServiceSettings(("python", "app.py"), "3.12", visitors="public")
     version, chunks = with_settings(Folder([], CHUNK_BYTES, bytes(32)), {}, public)
     backup = SimpleNamespace(version=version, chunks=chunks, state=None)

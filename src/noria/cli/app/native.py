@@ -75,6 +75,15 @@ class NativeOptions:
             min=1, max=65_535, help="The server's port, if it opens several.", rich_help_panel=PANEL
         ),
     ] = None
+    check: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PATH",
+            help="A page that must answer with a status below 400, or the previous version returns.",
+            show_default="any HTTP answer counts",
+            rich_help_panel=PANEL,
+        ),
+    ] = None
     cores: Annotated[
         int | None,
         typer.Option(min=1, max=CORES_MAX, help="Most cores.", show_default="1", rich_help_panel=PANEL),
@@ -105,7 +114,7 @@ class NativeOptions:
         if not self.native:
             if self != NativeOptions():
                 raise BadArgument(
-                    "--visitors, --port, --cores, --memory, --packages and --every need --native"
+                    "--visitors, --port, --check, --cores, --memory, --packages and --every need --native"
                 )
             if len(words) > 1:
                 raise BadArgument("name one script, folder or .wasm file; a command needs --native")
@@ -115,6 +124,8 @@ class NativeOptions:
         visitors = next((each for each in VISITORS if each == self.visitors), None)
         if visitors != self.visitors:
             raise BadArgument(f"--visitors is owner, members or public, not {self.visitors!r:.40}")
+        if self.check is not None and not self.check.startswith("/"):
+            raise BadArgument(f"--check takes a path such as /health, not {self.check!r:.80}")
         every = self.every or []
         periods = [parse_seconds(text, EVERY) for text in every[::2]]
         return Wishes(
@@ -125,6 +136,7 @@ class NativeOptions:
             parse_memory(self.memory or "1GiB"),
             self.packages or (),
             list(zip(periods, every[1::2], strict=True)),
+            self.check or "",
         )
 
 

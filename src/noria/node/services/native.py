@@ -27,6 +27,7 @@ from noria.native.packages import Packages
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
 from noria.services.host.consent import OwnMachine
+from noria.services.probe import await_answer
 from noria.work.blobs.errors import BlobStoreError
 
 if TYPE_CHECKING:
@@ -104,7 +105,7 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
     stack.push_async_callback(host.close)
     if local is not None:
         reserve = partial(_reserve, node, host, settings)
-        node.own_machine = OwnMachine(settings, local.view, packages, host.serves, reserve)
+        node.own_machine = OwnMachine(settings, local.view, packages, host.serves, reserve, await_answer)
     return host
 
 

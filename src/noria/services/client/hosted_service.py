@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -32,13 +33,14 @@ from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_duration, format_time
 from noria.primitives.types import Address
+from noria.services.client.checking import request_status
 from noria.services.client.consent import Commands, check_seated, consenting
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.scripts import check_script
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
-from noria.services.client.starting import await_port
+from noria.services.client.starting import ENDS_MAX, await_serving, judge_check
 from noria.services.client.terms import check_terms, promise
 from noria.services.messages import Aside, Progress
 from noria.services.protocol import service_protocol
@@ -57,7 +59,7 @@ LOSS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """A version whose server has opened its port."""
+    """A version whose server has answered."""
 
     installed: Installed
     settings: ServiceSettings
@@ -102,6 +104,7 @@ class HostedService:
         self._lease = hosted.lease
         self._report = hosted.report
         self._hosts = ServiceHosts(hosted.links, hosted.key, hosted.name)
+        self._request = partial(request_status, hosted)
 
     async def deploy(
         self,
@@ -112,7 +115,7 @@ class HostedService:
         replace_variables: bool = False,
         at_once: bool = False,
     ) -> Serving:
-        """Install a version, and wait for its port. If none opens, the previous version returns."""
+        """Install a version, and wait until it serves. If it does not, the previous version returns."""
         previous = None
         if old := await self._lease.find_open():
             survey = await self._hosted.check_update(old, is_native=True, replace_variables=replace_variables)
@@ -143,7 +146,7 @@ class HostedService:
         else:
             await self._open(terms, new.settings, packed.foreign)
         await self._hosted.await_final_draw(at_once)
-        return await self._replace(previous, new, show_log)
+        return await self._replace(previous, new, show_log, check=packed.check)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
         """Install an earlier version again, with the stricter of its visitors and the present ones."""
@@ -244,37 +247,59 @@ class HostedService:
         return wanted.visited_by(visitors)
 
     async def _replace(
-        self, previous: _Version | None, new: _Version, show_log: ShowLog, state: Folder | None = None
+        self,
+        previous: _Version | None,
+        new: _Version,
+        show_log: ShowLog,
+        state: Folder | None = None,
+        check: str = "",
     ) -> Serving:
         """Install a version, and `previous` again if the new one is to blame for a failure."""
         status = (await self._hosts.standing()).running if previous else None
-        is_broken = status is not None and status.phase == "stopped" and not status.has_served
+        if status and not status.has_served and (status.phase == "stopped" or status.restarts >= ENDS_MAX):
+            previous = None  # It has never served either.
         owner = self._hosted.owner(await self._lease.read())
-        marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous else {}
+        marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
         installed = await self._install(new, show_log, state)
-        failure = await await_port(self._hosts, installed.version, self._report)
+        failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
         if failure is None:
             hidden = await self._warn_of_hidden(new.folder)
             return Serving(dataclasses.replace(installed, hidden=hidden), new.settings)
-        reason = f"version {installed.version} does not serve: {failure.reason:.1000}"
+        reason = failure.describe(installed.version)
         if not failure.is_own:
-            raise OperationError(f"{reason}. It stays installed: see `noria app status {self.name}`")
-        await self._show_log(marks, show_log)
-        if previous is None or is_broken or previous.folder.entries == new.folder.entries:
+            raise OperationError(
+                f"{reason}. The previous code was not brought back: see `noria app status {self.name}`"
+                if previous
+                else f"{reason}. See `noria app status {self.name}`"
+            )
+        with suppress(Error):  # The return matters more than the log.
+            await self._show_log(marks, show_log)
+        if previous is None or previous.folder.entries == new.folder.entries:
+            present = "visitors reach it" if failure.answers else "nothing serves"
             earlier = f". `noria app rollback {self.name}` returns to earlier code" * (installed.version > 1)
             raise OperationError(
-                f"{reason}. Mend it and deploy again, which pays nothing twice, or take the rest of the "
-                f"budget back with `noria app close {self.name}`{earlier}"
+                f"{reason}. It stays installed, so {present}. Mend it and deploy again, which pays nothing "
+                f"twice, or take the rest of the budget back with `noria app close {self.name}`{earlier}"
             )
         self._report(f"{reason}; returning to the previous code")
-        back = await self._install(self._no_wider(previous, new), show_log)
-        if again := await await_port(self._hosts, back.version, self._report):
-            raise OperationError(
-                f"{reason}. The previous code fails too: {again.reason:.500}: see `noria app logs`"
-            )
-        raise OperationError(
-            f"{reason}. The previous code serves again as version {back.version}, with the present data"
-        )
+        outcome = await self._return_to(self._no_wider(previous, new), check, show_log)
+        raise OperationError(f"{reason}. {outcome}")
+
+    async def _return_to(self, previous: _Version, check: str, show_log: ShowLog) -> str:
+        """Install the previous code after a failure, and say what serves then."""
+        see = f"see `noria app status {self.name}`"
+        try:
+            number = (await self._install(previous, show_log)).version
+        except Error as error:
+            return f"It may still be installed, because the return has failed ({error}): {see}"
+        if again := await await_serving(self._hosts, number, self._request, "", self._report):
+            return f"The previous code is installed again, but {again.describe(number)}: {see}"
+        outcome = f"The previous code serves again as version {number}, with the present data"
+        # It need not have the path, so the check only informs.
+        with suppress(Error):
+            if check and (wait := await judge_check(self._request, check)):
+                outcome += f", although there {wait.failure.reason}"
+        return outcome
 
     async def _warn_of_hidden(self, version: Folder) -> list[str]:
         """Name the files of a running version that its server does not see."""

@@ -34,6 +34,7 @@ class Wishes:
     """How the owner wants a service to run. Without `visitors`, an update keeps the earlier ones.
 
     `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
+    `check` is a path that the new version must answer with a status below 400.
     """
 
     command: Sequence[str]
@@ -43,6 +44,7 @@ class Wishes:
     memory_bytes: int = 1 << 30
     packages: Sequence[str] = ()
     schedules: Sequence[tuple[int, str]] = ()
+    check: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,8 @@ class PackedService:
         The commands whose programs the hosts themselves must have.
     gives_shell
         Whether a visitor can run any code.
+    check
+        As in `Wishes`. The owner makes this request, so the version does not hold it.
     """
 
     version: Folder
@@ -66,6 +70,7 @@ class PackedService:
     foreign: tuple[tuple[str, ...], ...]
     gives_shell: bool
     lines: list[str]
+    check: str = ""
 
 
 def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> PackedService:
@@ -116,7 +121,7 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
     foreign = tuple(each.words for each in (server, *scheduled) if each.is_foreign)
     is_shell = gives_shell(server.words, own)
-    return PackedService(version, chunks, settings, wishes.visitors, foreign, is_shell, lines)
+    return PackedService(version, chunks, settings, wishes.visitors, foreign, is_shell, lines, wishes.check)
 
 
 def _with_hidden_settings(

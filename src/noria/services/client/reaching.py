@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.visiting import open_links
 from noria.hosting.hosts import Hosts
+from noria.hosting.links import Links
 from noria.services.gateway.services import Services
 from noria.services.messages import service_links
 from noria.services.protocol import service_protocol
@@ -16,11 +17,18 @@ from noria.services.protocol import service_protocol
 @asynccontextmanager
 async def reaching(access: RpcAccess) -> AsyncIterator[tuple[Hosts, Services]]:
     """Start a peer that can visit applications, for the time of the block."""
-    async with open_links(access, service_protocol(access.genesis_root)) as links:
-        hosts = Hosts(links)
-        services = Services(hosts, service_links(links))
-        try:
-            yield hosts, services
-        finally:
-            await services.close()
-            await hosts.close()
+    protocol = service_protocol(access.genesis_root)
+    async with open_links(access, protocol) as links, reaching_through(links) as reached:
+        yield reached
+
+
+@asynccontextmanager
+async def reaching_through(links: Links) -> AsyncIterator[tuple[Hosts, Services]]:
+    """Do the same with a peer that has started with the services' protocol."""
+    hosts = Hosts(links)
+    services = Services(hosts, service_links(links))
+    try:
+        yield hosts, services
+    finally:
+        await services.close()
+        await hosts.close()

@@ -1,35 +1,62 @@
-"""Waits until a new version's server opens its port."""
+"""Waits until a new version's server answers, and passes the owner's check."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.owner import PAUSE_SECONDS
+from noria.hosting.http_messages import HttpError
+from noria.primitives.errors import Error
 from noria.primitives.times import format_duration
 from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.probe import REQUESTS
+
+Request: TypeAlias = Callable[[str, str], Awaitable[int]]
+"""Sends a method and a path to the server, and returns the status of its response or raises `HttpError`."""
 
 ENDS_MAX: Final = 2
 """A first end may be an accident."""
-PORT_SECONDS: Final = 180.0
+START_SECONDS: Final = 180.0
+CHECK_SECONDS: Final = 10.0
+"""How long the check may fail with a status that does not ask for patience."""
+NOT_READY: Final = (502, 503, 504)
+"""A server gives these while it loads its data, and a proxy while it waits for a server."""
+UNANSWERED: Final = (502, 504)
+"""Of the errors on the way to a server, only these tell that it got the request."""
 TAKEOVER_SECONDS: Final = 150.0
 """A leader that cannot run the version gives way within this time."""
 STOPPED_SECONDS: Final = 10.0
 INSTALL_SECONDS: Final = 3_900.0
 REPORT_SECONDS: Final = 3.0
 USUAL_SECONDS: Final = 20.0
-"""A server without a port needs no explanation for this long."""
+"""A server that does not answer needs no explanation for this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why no port has opened. It `is_own` if the version is to blame, so that an earlier one may work."""
+    """Why a version is not known to serve.
+
+    Attributes
+    ----------
+    is_own
+        Whether the version is to blame, so that an earlier one may work.
+    answers
+        Whether its server answers, and only fails the check.
+    """
 
     reason: str
     is_own: bool
+    answers: bool = False
+
+    def describe(self, number: int) -> str:
+        """Say what is known of version `number`."""
+        verdict = "fails its check" if self.answers else "does not serve"
+        return f"version {number} {verdict if self.is_own else 'is not known to serve'}: {self.reason:.1000}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +69,7 @@ class Wait:
 
 
 def judge(standing: Standing, number: int) -> Wait | None:
-    """Return what version `number` waits for, or None once it serves."""
+    """Return what version `number` waits for, or None once the running host says that it serves."""
     status = standing.running
     problem = standing.problem
     if standing.app.is_frozen:
@@ -60,26 +87,74 @@ def judge(standing: Standing, number: int) -> Wait | None:
     if status.phase == "paused":
         return Wait("paused", STOPPED_SECONDS, Failure(problem, False))
     if status.phase == "starting":
-        reason = f"no port has opened in {format_duration(PORT_SECONDS)} ({problem})"
-        return Wait("starting", PORT_SECONDS, Failure(reason, True))
+        reason = f"it has not answered in {format_duration(START_SECONDS)} ({problem})"
+        return Wait("starting", START_SECONDS, Failure(reason, True))
     others = (each for each in standing.answers.values() if each.is_ready or each.phase == "installing")
     if not status.is_ready and any(others):
         return Wait("waiting for another host", TAKEOVER_SECONDS, Failure(problem, True))
     return Wait("stopped", STOPPED_SECONDS, Failure(problem, True))
 
 
-async def await_port(hosts: ServiceHosts, number: int, report: Say) -> Failure | None:
-    """Wait until version `number` serves, and report the progress. Each kind of wait has its own limit."""
+async def judge_check(request: Request, path: str) -> Wait | None:
+    """Request a path once. Return what to wait for, or None if the status is below 400."""
+    try:
+        status = await request("GET", path)
+    except HttpError as error:
+        return _unanswered(f"GET {path}", error)
+    if status < 400:
+        return None
+    failure = Failure(f"GET {path} gets the status {status}", is_own=True, answers=True)
+    if status in NOT_READY:
+        return Wait(f"waiting for {path}", START_SECONDS, failure)
+    return Wait(f"checking {path}", CHECK_SECONDS, failure)
+
+
+async def _judge_answer(request: Request) -> Wait | None:
+    """Probe the server in the place of a host that does not."""
+    for method, path in REQUESTS:
+        try:
+            await request(method, path)
+        except HttpError as error:
+            wait = _unanswered(f"{method} {path}", error)
+        else:
+            return None
+    return wait
+
+
+def _unanswered(request: str, error: HttpError) -> Wait:
+    is_own = error.status in UNANSWERED
+    reason = f"{request} gets no HTTP answer" if is_own else f"{request} cannot be sent ({error})"
+    return Wait("waiting for an answer", START_SECONDS, Failure(reason, is_own))
+
+
+async def await_serving(
+    hosts: ServiceHosts, number: int, request: Request, check: str, report: Say
+) -> Failure | None:
+    """Wait until version `number` answers, and any path `check` has a status below 400. Report the progress.
+
+    Each kind of wait has its own limit.
+    """
     spent: dict[str, float] = {}
     told = ""
     told_at = last = time.monotonic()
-    while wait := judge(standing := await hosts.standing(), number):
+    while True:
+        try:
+            standing = await hosts.standing()
+            status = standing.running
+            wait = judge(standing, number)
+            if wait is None and check:
+                wait = await judge_check(request, check)
+            elif wait is None and status and not status.awaits_answers:
+                wait = await _judge_answer(request)
+        except Error as error:
+            return Failure(str(error), False)
+        if wait is None:
+            return None
         now = time.monotonic()
         spent[wait.kind] = spent.get(wait.kind, 0) + now - last
         last = now
         if spent[wait.kind] >= wait.seconds:
             return wait.failure
-        status = standing.running
         line = status.reason if status and status.reason and status.version == number else wait.kind
         if wait.kind == "starting" and spent[wait.kind] < USUAL_SECONDS:
             line = "starting the server"
@@ -88,4 +163,3 @@ async def await_port(hosts: ServiceHosts, number: int, report: Say) -> Failure |
             told = line
             told_at = now
         await asyncio.sleep(PAUSE_SECONDS)
-    return None

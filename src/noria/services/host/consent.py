@@ -15,6 +15,7 @@ from noria.native.shapes import too_little
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.types import Address, Hash32
+from noria.services.probe import Probe
 from noria.services.settings import ServiceSettings
 
 ACCOUNTS_MAX: Final = 1_024
@@ -34,6 +35,8 @@ class OwnMachine:
         Whether an account may run native calls here. It may raise `ChainAccessError`.
     reserve
         Takes the bytes of memory that calls must leave to the running services.
+    probe
+        Returns once a server answers. Without it, an open port counts, as a simulated server needs.
     """
 
     settings: MachineSettings
@@ -41,6 +44,7 @@ class OwnMachine:
     packages: Installer
     serves: Callable[[Address], Awaitable[bool]]
     reserve: Callable[[int], None]
+    probe: Probe | None = None
 
 
 class Answers(Generic[_T]):

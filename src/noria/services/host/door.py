@@ -120,9 +120,9 @@ class Door:
         if holds or not readiness.is_current or readiness.program is None:
             return None
         server = readiness.program.server
-        if (instance := server.instance) and server.port:
+        if (instance := server.instance) and server.open_port:
             with suppress(ConnectionError, MachineFailure):
-                return instance, await instance.run.jail.connect(server.port)
+                return instance, await instance.run.jail.connect(server.open_port)
         return None
 
     async def _watch(self, peer: str, opening: Opening, visitors: Visitors) -> None:

@@ -1,10 +1,11 @@
-"""Keeps one version's server running: starts it, finds its port, and starts it again when it ends."""
+"""Keeps one version's server running: starts it, awaits its first answer, and starts it again if it ends."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from noria.primitives.backoff import Backoff
@@ -14,6 +15,7 @@ from noria.services.host.intervals import Intervals
 from noria.services.host.log import ServiceLog
 from noria.services.host.run import JailPaused, Run
 from noria.services.jail.server import Process
+from noria.services.probe import Probe
 from noria.services.settings import ServiceSettings
 
 KILLED: Final = -9
@@ -29,12 +31,16 @@ class Instance:
     ended: asyncio.Task[int]
     port: int = 0
     ports: list[int] | None = None
+    probing: asyncio.Future[None] | None = None
+    has_answered: bool = False
 
 
 class ServerProcess:
     """Its attributes are those of `ServiceStatus`. `is_failing` tells that waiting may not help."""
 
-    def __init__(self, settings: ServiceSettings, log: ServiceLog, intervals: Intervals) -> None:
+    def __init__(
+        self, settings: ServiceSettings, probe: Probe | None, log: ServiceLog, intervals: Intervals
+    ) -> None:
         self.instance: Instance | None = None
         self.reason = STARTING
         self.is_failing = False
@@ -42,12 +48,18 @@ class ServerProcess:
         self.exit_code: int | None = None
         self.has_served = False
         self._settings = settings
+        self._probe = probe
         self._log = log
         self._backoff = Backoff(intervals.restart, intervals.restart_max)
 
     @property
     def port(self) -> int:
-        """The port of a server that is known to run, or 0."""
+        """The port of a server that runs and has answered, or 0."""
+        return self.open_port if self.instance and self.instance.has_answered else 0
+
+    @property
+    def open_port(self) -> int:
+        """The port of a server that runs, or 0. Visitors get it, because it may answer only their paths."""
         instance = self.instance
         return instance.port if instance and not (instance.ended.done() or instance.run.is_closed) else 0
 
@@ -58,12 +70,14 @@ class ServerProcess:
             if loop_time() >= self._backoff.due:
                 await self._start(run)
         elif instance.ended.done():
-            self.instance = None
+            self._forget()
             code = instance.ended.result()
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
             self.note_end(code, f"the server has ended with {how}")
         elif not instance.port:
             await self._find_port(instance)
+        elif not instance.has_answered:
+            self._await_answer(instance)
 
     def note_end(self, exit_code: int, reason: str) -> None:
         """Count an end that nobody has asked for, and delay the next start."""
@@ -77,11 +91,16 @@ class ServerProcess:
     async def stop(self) -> None:
         """End the server and its descendants. Raises `MachineFailure`."""
         instance = self.instance
-        self.instance = None
+        self._forget()
         if instance is not None:
             self.reason = STARTING
             self.is_failing = False
             await instance.run.stop(instance.process)
+
+    def _forget(self) -> None:
+        if self.instance and self.instance.probing:
+            self.instance.probing.cancel()
+        self.instance = None
 
     async def _start(self, run: Run) -> None:
         with suppress(JailPaused):
@@ -102,4 +121,18 @@ class ServerProcess:
         if ports and reason != self.reason:
             self._log.remark(reason or f"the server listens on port {instance.port}")
         self.reason = reason
-        self.has_served |= bool(instance.port)
+        if instance.port:
+            self._await_answer(instance)
+
+    def _await_answer(self, instance: Instance) -> None:
+        """Probe in the background, because the supervisor's steps must not wait for a server."""
+        if self._probe is not None:
+            if instance.probing is None:
+                connect = partial(instance.run.jail.connect, instance.port)
+                instance.probing = asyncio.ensure_future(self._probe(connect))
+            if not instance.probing.done():
+                self.reason = f"the server listens on port {instance.port}, but has given no HTTP answer"
+                return
+            instance.probing.result()
+        instance.has_answered = self.has_served = True
+        self.reason = ""

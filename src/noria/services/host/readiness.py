@@ -66,7 +66,8 @@ class Readiness:
             try:
                 settings = await asyncio.to_thread(ServiceSettings.of, version, replica.store.read)
                 variables = (await asyncio.to_thread(Settings.of, version, replica.store.read)).variables
-                server = ServerProcess(settings, self._log, self._intervals)
+                probe = self._consents.machine.probe if self._consents.machine else None
+                server = ServerProcess(settings, probe, self._log, self._intervals)
                 program = Program(settings, variables, server, Schedules(settings.schedules, self._log))
             except InvalidVersion as error:
                 refusal = f"{error}: deploy again"

@@ -135,6 +135,7 @@ class Supervisor:
             copied_at=self.copier.copied_at if self.seat.leads else 0,
             skipped=self.copier.skipped if self.seat.leads else (),
             left_at=left.time if left else 0,
+            awaits_answers=True,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:

@@ -1,0 +1,101 @@
+"""When an update counts as failed, and what its last words say."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from noria.bindings.access import ChainAccessError
+from noria.hosting.client.hosted_app import Installed
+from noria.hosting.client.owner import HostsFailed
+from noria.hosting.http_messages import HttpError
+from noria.primitives.errors import OperationError
+from noria.services.client import hosted_service, starting
+from noria.services.client.hosts import Standing
+from noria.services.client.starting import Failure, await_serving
+from noria.services.messages import ServiceStatus
+from noria.services.settings import ServiceSettings
+
+LEADER = bytes(20)
+APP = SimpleNamespace(is_frozen=False, term=SimpleNamespace(members=(LEADER,)))
+BROKEN = Failure("it has ended", is_own=True)
+UNHEALTHY = Failure("GET /health gets the status 500", is_own=True, answers=True)
+UNKNOWN = Failure("the running host gives no answer", is_own=False)
+NO_ANSWER = HttpError(502, "no response")
+
+
+def standing(phase="running", **fields):
+    return Standing(APP, {LEADER: ServiceStatus(phase, version=2, **fields)}, {})
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    """Each look at the hosts takes 4 s."""
+    times = iter(range(0, 10_000, 4))
+    monkeypatch.setattr(starting, "time", SimpleNamespace(monotonic=lambda: next(times)))
+    monkeypatch.setattr(starting, "PAUSE_SECONDS", 0)
+
+
+async def outcome(replies, check="/health", awaits_answers=True):
+    hosts = Mock(standing=AsyncMock(return_value=standing(awaits_answers=awaits_answers)))
+    return await await_serving(hosts, 2, AsyncMock(side_effect=replies), check, Mock())
+
+
+async def test_the_check_demands_a_status_below_400_and_waits_for_a_server_that_loads():
+    assert await outcome([302]) is None
+    assert await outcome([NO_ANSWER, *[503] * 40, 200]) is None
+    assert await outcome([500] * 3) == UNHEALTHY
+    assert (await outcome([400] * 3)).answers
+    assert (await outcome([503] * 45)).answers
+    assert await outcome([NO_ANSWER] * 45) == Failure("GET /health gets no HTTP answer", is_own=True)
+
+
+async def test_a_check_that_does_not_reach_the_server_blames_no_version():
+    assert not (await outcome([HttpError(503, "No host runs it now")] * 45)).is_own
+    assert not (await outcome([ChainAccessError("the node is gone")])).is_own
+
+
+async def test_the_owner_probes_only_in_the_place_of_an_older_host():
+    assert await outcome([], check="") is None
+    assert await outcome([NO_ANSWER, 500], check="", awaits_answers=False) is None
+    assert (await outcome([NO_ANSWER] * 90, check="", awaits_answers=False)).is_own
+
+
+@pytest.mark.parametrize(
+    ("before", "failures", "back", "words"),
+    [
+        (
+            {},
+            [BROKEN, None],
+            None,
+            "2 does not serve: it has ended. The previous code serves again as version 3",
+        ),
+        (
+            {},
+            [UNHEALTHY, None],
+            None,
+            "2 fails its check: .* serves again .* although there GET /health .* 404",
+        ),
+        ({}, [BROKEN, BROKEN], None, "installed again, but version 3 does not serve"),
+        ({}, [BROKEN, UNKNOWN], None, "installed again, but version 3 is not known to serve"),
+        ({}, [BROKEN], HostsFailed("silence"), "2 does not serve: .* It may still be installed"),
+        ({}, [UNKNOWN], None, "2 is not known to serve: .* was not brought back"),
+        ({"phase": "starting", "restarts": 2}, [BROKEN], None, "stays installed, so nothing serves"),
+        ({"phase": "stopped"}, [UNHEALTHY], None, "stays installed, so visitors reach it"),
+    ],
+)
+async def test_the_last_words_say_what_serves(before, failures, back, words, monkeypatch):
+    monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
+    monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))
+    hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
+    hosted.owner().ask_all.return_value = {}, {}
+    installed = Installed(None, 2, 3, None, 0, [])
+    hosted.install.side_effect = [installed, back or replace(installed, version=3)]
+    service = hosted_service.HostedService(hosted)
+    service._hosts.standing.return_value = standing(**before)
+    service._request = AsyncMock(return_value=404)
+    settings = ServiceSettings(("serve",), "3.12")
+    previous, new = (hosted_service._Version(Mock(), {}, settings) for _ in range(2))
+    with pytest.raises(OperationError, match=words):
+        await service._replace(previous, new, Mock(), check="/health")
