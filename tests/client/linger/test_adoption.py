@@ -386,8 +386,7 @@ async def test_a_guard_that_wakes_during_a_claim_leaves_the_job_alone(world, mon
     order = guard._Order(b"", stale.session_key, "", client=-1, guard=-2)
     assert guard._own_row(order, world.journal) is None
     monkeypatch.setattr(guard, "_own_row", lambda *_: stale)
-    monkeypatch.delattr(guard, "open_requester_access")
-    assert await guard._close(order, world.journal)
+    assert await guard._close(order, world.journal, connect=None)
     assert [(row.state, row.is_alive) for row in world.journal.jobs()] == [
         ("running", True),
         ("closed", False),

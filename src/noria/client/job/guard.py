@@ -13,11 +13,11 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -25,7 +25,7 @@ import noria
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
 from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import open_requester_access
+from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.providers.saved_network import SavedNetworkError, node_for
 from noria.client.wallet import Wallet
 from noria.market.requester.job_config import JobConfig
@@ -52,6 +52,8 @@ _PIPES: Final[set[int]] = set()
 """The writing ends of this process's pipes to its guards."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
+
+_Connect: TypeAlias = Callable[[str | None, Callable[[str], None]], Awaitable[RequesterAccess]]
 
 
 class _Order(msgspec.Struct):
@@ -136,11 +138,13 @@ os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 
 def close_after_death(order: bytes, has_lingered: bool) -> None:
-    """Close the dead client's job, and retry for `GIVE_UP_SECONDS`. This runs in the guard's process."""
-    asyncio.run(_keep_trying(msgspec.json.decode(order, type=_Order), has_lingered))
+    """Run `close_guarded_job` in the guard's process."""
+    asyncio.run(close_guarded_job(order, has_lingered, open_requester_access))
 
 
-async def _keep_trying(order: _Order, has_lingered: bool) -> None:
+async def close_guarded_job(encoded_order: bytes, has_lingered: bool, connect: _Connect) -> None:
+    """Close the job of a client that has died or left it lingering, and retry for `GIVE_UP_SECONDS`."""
+    order = msgspec.json.decode(encoded_order, type=_Order)
     await asyncio.sleep(0 if has_lingered else GRACE_SECONDS)
     with suppress(TimeoutError):
         async with asyncio.timeout(GIVE_UP_SECONDS):
@@ -149,7 +153,7 @@ async def _keep_trying(order: _Order, has_lingered: bool) -> None:
                     suppress(NoNode, ChainAccessError, JournalError, SavedNetworkError, OSError),
                     closing(JobJournal(Path(order.journal))) as journal,
                 ):
-                    if await _close(order, journal):
+                    if await _close(order, journal, connect):
                         return
                 await asyncio.sleep(RETRY_SECONDS)
 
@@ -160,7 +164,7 @@ def _own_row(order: _Order, journal: JobJournal) -> StoredJob | None:
     return rows.get(order.guard) or rows.get(order.client)
 
 
-async def _close(order: _Order, journal: JobJournal) -> bool:
+async def _close(order: _Order, journal: JobJournal, connect: _Connect) -> bool:
     """Close the job, and no other. Return whether the guard is done; miners send the refund."""
     stored = _own_row(order, journal)
     if stored is None or stored.state not in LIVE_STATES:
@@ -174,7 +178,7 @@ async def _close(order: _Order, journal: JobJournal) -> bool:
     else:
         return True
     stored = replace(stored, is_alive=False)
-    access = await open_requester_access(node_for(stored.chain, stored.node), lambda _: None)
+    access = await connect(node_for(stored.chain, stored.node), lambda _: None)
     try:
         if access.genesis_root != stored.chain:
             return False

@@ -7,9 +7,10 @@ import sqlite3
 import sys
 import time
 from base64 import b64decode
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 POLL_SECONDS: Final = 0.5
 HEARTBEAT_SECONDS: Final = 60.0
@@ -19,12 +20,34 @@ CLOSER_SECONDS: Final = 30.0
 _ROW: Final = "select id, lingers_until from jobs where session_key = ? and pid = ? and lingers_until"
 _STATUS: Final = "select state, wants_close, process_start, updated from jobs where id = ?"
 
+Sleep: TypeAlias = Callable[[float], Awaitable[None]]
+
+
+class GuardRelieved(Exception):
+    """Another process has adopted or closed the job, so its guard has nothing left to do."""
+
 
 def wait_while_lingering(order: bytes) -> bool:
-    """Return whether the guard's job has lingered, once it is time to close it.
+    """Run `until_closing_time` in the guard's process, which exits if it is relieved.
 
-    The process exits if another one has adopted or closed the job.
+    Importing asyncio would enlarge every waiting guard. The sleep therefore blocks, and the coroutine ends
+    in its first step.
     """
+
+    async def sleep(seconds: float) -> None:
+        time.sleep(seconds)
+
+    try:
+        until_closing_time(order, sleep).send(None)
+    except StopIteration as end:
+        return bool(end.value)
+    except GuardRelieved:
+        sys.exit()
+    raise AssertionError("the guard has no event loop while it waits")
+
+
+async def until_closing_time(order: bytes, sleep: Sleep) -> bool:
+    """Return whether the guard's job has lingered, once it is time to close it, or raise `GuardRelieved`."""
     fields = json.loads(order)
     journal = Path(fields["journal"])
     address = f"{journal.absolute().as_uri()}?mode=rw"
@@ -35,22 +58,22 @@ def wait_while_lingering(order: bytes) -> bool:
         for row, until in database.execute(
             _ROW, (b64decode(fields["session_key"]), fields["guard"])
         ).fetchall():
-            _wait(database, journal, row, until)
+            await _wait(database, journal, row, until, sleep)
             return True
     return False
 
 
-def _wait(database: sqlite3.Connection, journal: Path, row: int, until: float) -> None:
+async def _wait(database: sqlite3.Connection, journal: Path, row: int, until: float, sleep: Sleep) -> None:
     # Only the wall clock runs while the machine sleeps, and only the monotonic one is never set back.
     end = time.monotonic() + until - time.time()
     while time.time() < until and time.monotonic() < end:
         [(state, wants_close, is_owned, updated)] = database.execute(_STATUS, (row,)).fetchall()
         if state != "running" or not journal.exists():
-            sys.exit()
+            raise GuardRelieved
         if wants_close:
             return
         if not is_owned:
             end = min(end, time.monotonic() + CLOSER_SECONDS)
         elif time.time() - updated > HEARTBEAT_SECONDS:
             database.execute("update jobs set updated = ? where id = ?", (time.time(), row))
-        time.sleep(POLL_SECONDS)
+        await sleep(POLL_SECONDS)
