@@ -160,7 +160,12 @@ class ChainView(NodeAccess):
     async def ask(self, method: str, *_: object, kind: object) -> object:
         """Answer a client's optional RPC methods as a node that has nothing to add."""
         await self._ask_node()
+        if method == "noria_finality":
+            return kind(0)
         return {} if method == "noria_status" else None
+
+    async def close(self) -> None:
+        """A client ends its connection."""
 
     def unlocking(self, key, needed):
         return contextlib.nullcontext()

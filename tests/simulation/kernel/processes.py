@@ -66,7 +66,7 @@ class Process:
         """Start a task in this process."""
         return asyncio.get_running_loop().create_task(work, context=self._context.copy())
 
-    def serve(self, work: Coroutine) -> None:
+    def serve(self, work: Coroutine) -> asyncio.Task:
         """Start a task that must not fail while the process lives."""
 
         def check(task: asyncio.Task) -> None:
@@ -76,6 +76,7 @@ class Process:
         task = self.spawn(work)
         task.add_done_callback(check, context=contextvars.Context())
         ABANDONED.append(task)
+        return task
 
     async def run(self, work: Coroutine, if_killed: object = None) -> object:
         """Run the process's main task, and end the process with it. Return its result, or `if_killed`."""

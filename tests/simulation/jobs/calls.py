@@ -1,0 +1,144 @@
+"""The model of the calls: each takes the time that its argument names, and returns its own name.
+
+`Jails` stands in for a miner's `Machine`, and `Sandboxes` for its `WorkerPool`.
+"""
+
+import asyncio
+import re
+from collections import deque
+from concurrent.futures import CancelledError
+
+from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.machine import Ended, Run
+from noria.native.outputs import pack_output
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
+from noria.work.guest.container import OUTPUT_MAGIC
+from noria.work.guest.encoder import encode
+from noria.work.pool.handle import Outcome
+from noria.work.pool.unit_future import UnitFuture
+from noria.work.units.ids import blob_id
+from noria.work.units.receipts import Status
+from tests.simulation.kernel.trace import say
+
+SANDBOX_FUEL = FUEL_PER_CORE_SECOND // 10
+"""What each call in a sandbox burns. It is below the first fuel limit, so no call needs a second attempt."""
+OUTPUTS: dict[bytes, int] = {}
+"""The number of each call that has ended in this run, by the id of its output, which receipts name."""
+_ARGUMENT = re.compile(rb"call (\d+) takes (\d+) s")
+
+
+def argument(number: int, seconds: int) -> str:
+    return f"call {number} takes {seconds} s"
+
+
+def value(number: int) -> bytes:
+    return b"the result of call %d" % number
+
+
+def files(number: int) -> dict[str, bytes]:
+    """Return what a native call writes. Only every other one writes anything."""
+    return {f"picture-{number}": b"the picture of call %d" % number} if number % 2 else {}
+
+
+def _read(data: bytes) -> tuple[int, int]:
+    """Return the number and the seconds of the call with this input."""
+    return tuple(map(int, _ARGUMENT.search(data).groups()))
+
+
+def _note_end(number: int, output: bytes) -> None:
+    say("call", number, "ends")
+    OUTPUTS[blob_id(output)] = number
+
+
+class Jails:
+    """Runs any command whose last word is an `argument`."""
+
+    pythons = ("3.12",)
+    view = None
+
+    def __init__(self, *_: object) -> None:
+        self._loop = asyncio.get_running_loop()
+
+    def has_command(self, _: str) -> bool:
+        return True
+
+    def release(self, _: object) -> None:
+        """No jail stays idle."""
+
+    def close(self) -> None:
+        """The host has stopped the calls."""
+
+    def start(self, _owner, call, _payload, _folder, spool, _on_log, _gpus) -> Run:
+        number, seconds = _read(call.command[-1].encode())
+        run = Run()
+
+        def end() -> None:
+            written = files(number)
+            entries = [Entry(name, len(data), (blob_id(data),)) for name, data in written.items()]
+            output = pack_output(value(number), Folder(entries) if entries else EMPTY_FOLDER)
+            try:
+                spool.write_bytes(b"".join(written.values()))
+            except OSError as error:
+                run.settle(error)
+            else:
+                _note_end(number, output)
+                run.settle(Ended(Status.OK, output, b"", 1000 * seconds))
+
+        def stop() -> None:
+            if not run.done():
+                timer.cancel()
+                run.stopping.set()
+                run.settle(CancelledError())
+
+        timer = self._loop.call_later(seconds, end)
+        run.stop = stop
+        return run
+
+
+class Sandboxes:
+    """Runs any Python function that gets one `argument`."""
+
+    def __init__(self, workers: int, **_: object) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._workers = workers
+        self._queued: deque[UnitFuture] = deque()
+        self._running: dict[UnitFuture, asyncio.TimerHandle] = {}
+
+    def loading(self) -> None:
+        """No program needs compiling."""
+
+    def close(self, **_: bool) -> None:
+        """The scheduler has stopped the units."""
+
+    def put(self, unit: UnitFuture, **_: object) -> UnitFuture:
+        unit.pool = self
+        self._queued.append(unit)
+        self._loop.call_soon(self._fill)
+        return unit
+
+    def forget(self, unit: UnitFuture) -> None:
+        if unit in self._queued:
+            self._queued.remove(unit)
+
+    def stop(self, unit: UnitFuture) -> bool:
+        if unit not in self._running:
+            return False
+        self._running.pop(unit).cancel()
+        unit.is_stopping = True
+        self._loop.call_soon(unit.fail, CancelledError())
+        self._loop.call_soon(self._fill)
+        return True
+
+    def _fill(self) -> None:
+        while self._queued and len(self._running) < self._workers:
+            unit = self._queued.popleft()
+            unit.set_running_or_notify_cancel()
+            number, seconds = _read(unit.input)
+            self._running[unit] = self._loop.call_later(seconds, self._end, unit, number, seconds)
+
+    def _end(self, unit: UnitFuture, number: int, seconds: int) -> None:
+        del self._running[unit]
+        output = OUTPUT_MAGIC + b"V" + encode(value(number))
+        _note_end(number, output)
+        unit.settle(Outcome(Status.OK, output, b"", SANDBOX_FUEL, seconds))
+        self._fill()

@@ -1,0 +1,5 @@
+"""The user's code. It travels with each verified call, but the model of the sandbox never runs it."""
+
+
+def compute(argument):
+    return argument

@@ -1,0 +1,116 @@
+"""Miners as a node starts them, with their real journals, stores, settlement and refunds."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from types import SimpleNamespace
+
+from noria.bindings.sending import TransactionSender
+from noria.chain.work_archive import WorkArchive
+from noria.client.job.programs import RUNTIME
+from noria.market.protocol import work_protocol
+from noria.node.config import NodeConfig
+from noria.node.services import market, native
+from noria.primitives.addresses import checksum_address
+from noria.work.runtimes import pinned
+from tests.hosting.chain import OWNER, miner_key
+from tests.simulation.jobs.calls import Jails, Sandboxes
+from tests.simulation.kernel.chain import Chain, ChainView
+from tests.simulation.kernel.network import SimulatedTransport
+from tests.simulation.kernel.processes import Process, current
+from tests.simulation.kernel.trace import say
+from tests.simulation.kernel.world import World
+
+PYTHON = pinned(RUNTIME).program_id
+
+
+async def start_chain(world: World, miners: int, **options) -> Chain:
+    """Start a chain that pins the Python runtime, and put the models beneath its miners."""
+    market.WorkerPool = Sandboxes
+    native.Machine = Jails
+    native.Packages = lambda *_: None
+    native.find_gpus = lambda _: ()
+    # These two read the blocks of consensus, which is a model.
+    market.follow_blocks = lambda *_: asyncio.sleep(0)
+    market.batches_in_window = lambda *_: None
+    chain = await world.create_chain(miners, enrol=False, programs=(PYTHON,), **options)
+    await chain.start()
+    return chain
+
+
+class Miner:
+    """The chain's miner `number`, on a computer of its own. It serves `OWNER`, with 1 GiB a core."""
+
+    def __init__(self, world: World, number: int, cores: int = 1) -> None:
+        self.number = number
+        self.key = miner_key(number)
+        self.computer = world.computer(f"miner{number}")
+        self.process: Process | None = None
+        self.service = None
+        self._world = world
+        self._cores = cores
+        self._signers = AsyncExitStack()
+
+    @property
+    def is_running(self) -> bool:
+        return self.process is not None and not self.process.is_dead
+
+    def start(self) -> None:
+        """Start the node, unless it runs."""
+        if not self.is_running:
+            say(self.computer.name, "starts")
+            self.process = Process(self.computer.name, self.computer)
+            self.process.serve(self._serve())
+
+    async def stop(self) -> None:
+        """End the node as SIGTERM does."""
+        if self.is_running:
+            say(self.computer.name, "shuts down")
+            await self.process.run(self._signers.aclose())
+
+    async def _serve(self) -> None:
+        node = self._node()
+        self._signers = node.signers
+        sender = TransactionSender(node.access, self.key)
+        archive = WorkArchive(self.computer.folder / "work")
+        self.service = await market.start_market(node, self.key, sender, archive)
+
+    def _node(self) -> SimpleNamespace:
+        """Return what `start_market` needs of a `FullNode`."""
+        chain = self._world.chain
+        folder = self.computer.folder
+        protocol = work_protocol(chain.direct.access.genesis_root)
+        transport = SimulatedTransport(self._world.network, f"peer {self.number}", [protocol])
+        signers = AsyncExitStack()
+
+        def spawn_signer(_: str, *duties) -> None:
+            for duty in duties:
+                signers.callback(current().serve(duty).cancel)
+
+        return SimpleNamespace(
+            config=self._config(),
+            folder=SimpleNamespace(path=folder, jobs=folder / "jobs"),
+            chain=chain.direct.access._chain,
+            spec=chain.direct.spec,
+            access=ChainView(chain, transport),
+            transport=transport,
+            signers=signers,
+            spawn_signer=spawn_signer,
+            programs={PYTHON: folder},  # The path need only exist.
+            cache=None,
+            enclave=None,
+            fleet=None,
+        )
+
+    def _config(self) -> NodeConfig:
+        folder = self.computer.folder
+        return NodeConfig(
+            miner_keystore=folder / "key",
+            miner_account_keystore=folder / "account",
+            password_file=folder / "password",
+            miner_address=checksum_address(self.key.address),
+            models=folder / "models",
+            job_workers=self._cores,
+            job_memory_mb=self._cores << 10,
+            native=True,
+            native_for=(checksum_address(OWNER.address),),
+        )
