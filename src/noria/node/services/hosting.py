@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from noria._core import NoriaError
+from noria.bindings.access import HistoryAccess
 from noria.bindings.sending import TransactionSender
+from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import has_strangers
 from noria.hosting.host.events import Timing
 from noria.hosting.host.service import Host
+from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
 from noria.hosting.runner import Runner
 from noria.node.services.market_access import FinalAccess
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.limits import total_cores
-from noria.services.host.consent import NO_HOSTING, NO_NATIVE, Consents
+from noria.services.host.consent import NO_HOSTING, NO_NATIVE, Consents, OwnMachine
 from noria.services.host.intervals import Intervals
 from noria.services.host.server import Services
+from noria.services.jail.server import StartJail
 from noria.services.protocol import service_protocol
 from noria.work.runtimes import RuntimeProblem, ensure_installed
 
@@ -35,24 +41,21 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
     readers = min(config.job_workers or total_cores(), READERS_MAX)
     runner = Runner(readers + 1, cache=node.cache)
     node.signers.push_async_callback(runner.close)
-    intervals = Intervals()
     machine = node.own_machine if config.hosting else None
-    consents = Consents(account.address, node.access, machine, intervals.membership, _no_services(node))
-    host = Host(
+    host, services = assemble_host(
         node.folder.apps,
+        node.spec,
+        sender,
         account,
         node.links,
+        node.service_links,
         FinalAccess(node.chain, node.transport),
-        sender,
         runner,
-        timing=LOCAL_TIMING if node.spec.parameters.slot_seconds == 1 else Timing(),
+        machine or _no_services(node),
         limit=config.hosting_apps if config.hosting else 0,
         readers=readers,
         is_behind=lambda: node.sync.is_far_behind,
-        has_strangers=lambda timestamp: has_strangers(node.spec, timestamp),
-        consents=consents.accepts,
     )
-    services = Services(node.folder.apps, account, host, node.service_links, consents, intervals)
 
     async def run() -> None:
         # The folder tells a later start without hosting to withdraw the offer.
@@ -67,15 +70,56 @@ def start_host(node: FullNode, account: PrivateKey, sender: TransactionSender) -
             return
         await host.run()
 
-    # The node's own gateway cancels calls, and a cancelled run would lose its worker and its fee.
-    node.links.local = lambda request: asyncio.shield(host.answer(request))
-    node.transport.serve(app_protocol(node.access.genesis_root).name, host.answer)
     node.spawn_signer("hosting", run())
-    node.service_links.local = services.answer
-    node.transport.serve(service_protocol(node.access.genesis_root).name, services.answer)
     # They stop first, because their last copies need the host.
     node.spawn_signer("services", services.run())
     return host
+
+
+def assemble_host(
+    folder: Path,
+    spec: ChainSpec,
+    sender: TransactionSender,
+    account: PrivateKey,
+    links: Links,
+    service_links: Links,
+    final: HistoryAccess,
+    runner: Runner,
+    machine: OwnMachine | str,
+    *,
+    limit: int,
+    readers: int = 1,
+    is_behind: Callable[[], bool] = lambda: False,
+    start_jail: StartJail | None = None,
+) -> tuple[Host, Services]:
+    """Return a host and its services, which already answer calls. The caller runs both.
+
+    `machine` runs the services, or is the reason why there is none. `Host` explains the other arguments.
+    """
+    intervals = Intervals()
+    own, problem = (None, machine) if isinstance(machine, str) else (machine, "")
+    consents = Consents(account.address, links.access, own, intervals.membership, problem)
+    host = Host(
+        folder,
+        account,
+        links,
+        final,
+        sender,
+        runner,
+        timing=LOCAL_TIMING if spec.parameters.slot_seconds == 1 else Timing(),
+        limit=limit,
+        readers=readers,
+        is_behind=is_behind,
+        has_strangers=lambda timestamp: has_strangers(spec, timestamp),
+        consents=consents.accepts,
+    )
+    services = Services(folder, account, host, service_links, consents, intervals, start_jail)
+    # The node's own gateway cancels calls, and a cancelled run would lose its worker and its fee.
+    links.local = lambda request: asyncio.shield(host.answer(request))
+    links.transport.serve(app_protocol(links.access.genesis_root).name, host.answer)
+    service_links.local = services.answer
+    links.transport.serve(service_protocol(links.access.genesis_root).name, services.answer)
+    return host, services
 
 
 def _no_services(node: FullNode) -> str:

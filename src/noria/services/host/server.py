@@ -29,6 +29,7 @@ from noria.services.host.door import Door
 from noria.services.host.intervals import Intervals
 from noria.services.host.seat import Seat
 from noria.services.host.supervisor import Supervisor
+from noria.services.jail.server import StartJail
 from noria.work.units.ids import BlobId
 
 SWEEP_SECONDS: Final = 600
@@ -48,6 +49,7 @@ class Services:
     """The services among the applications of `host`, whose stores are in `folder`.
 
     `links` carry `ServiceCall`. Stop this before the host, which the last copies and charges need.
+    `start_jail` replaces the real jail.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class Services:
         links: Links,
         consents: Consents,
         intervals: Intervals,
+        start_jail: StartJail | None = None,
     ) -> None:
         self._folder = folder
         self._key = key
@@ -65,6 +68,7 @@ class Services:
         self._links = links
         self._consents = consents
         self._intervals = intervals
+        self._start_jail = start_jail
         self._caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
         self._services: dict[Hash32, _Service] = {}
         self._problems: dict[Hash32, str] = {}
@@ -159,7 +163,7 @@ class Services:
         if app not in self._services and self._is_running and (replica.is_service or folder.exists()):
             seat = Seat(replica, self._key, self._links, self._caller)
             try:
-                supervisor = Supervisor(folder, seat, self._consents, self._intervals)
+                supervisor = Supervisor(folder, seat, self._consents, self._intervals, self._start_jail)
             except Exception as error:
                 problem = f"this host cannot open the service: {error!r}"[:250]
                 if problem != self._problems.get(app):

@@ -34,7 +34,7 @@ from noria.services.host.readiness import Program, Readiness
 from noria.services.host.run import Run
 from noria.services.host.seat import Seat
 from noria.services.host.working import WorkingData
-from noria.services.jail.server import ServerJail
+from noria.services.jail.server import ServerJail, StartJail
 from noria.services.messages import Copied, GetService, Phase, ServiceStatus, TakeCopy
 from noria.work.units.receipts import Status
 
@@ -49,7 +49,14 @@ _log = structlog.get_logger(__name__)
 class Supervisor:
     """One service on one host, with its files in `folder`. Only its own loop opens and closes jails."""
 
-    def __init__(self, folder: Path, seat: Seat, consents: Consents, intervals: Intervals) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        seat: Seat,
+        consents: Consents,
+        intervals: Intervals,
+        start_jail: StartJail | None = None,
+    ) -> None:
         self.seat = seat
         self.replica = replica = seat.replica
         self.log = log = ServiceLog(replica.add_log)
@@ -63,6 +70,7 @@ class Supervisor:
         self._scratch = folder / "jail"
         self._consents = consents
         self._intervals = intervals
+        self._start_jail = start_jail or ServerJail.start
         self._run: Run | None = None
         self._starting = asyncio.Lock()
         self._problem = ""
@@ -295,7 +303,7 @@ class Supervisor:
         async with self._starting:
             if not (self.readiness.is_current and self._may_run()) or self._is_halted():
                 return
-            jail = await ServerJail.start(
+            jail = await self._start_jail(
                 self._scratch,
                 self.data.path,
                 machine.view,

@@ -10,12 +10,12 @@ import signal
 import socket
 import struct
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
@@ -32,6 +32,9 @@ from noria.services.settings import ServiceSettings
 
 ANSWER_SECONDS: Final = 60
 """A worker that takes longer for an order counts as dead."""
+
+StartJail: TypeAlias = Callable[..., Awaitable["ServerJail"]]
+"""Takes the arguments of `ServerJail.start`."""
 
 
 class Process:
