@@ -9,7 +9,8 @@ import subprocess
 import sys
 import threading
 import zipfile
-from concurrent.futures import CancelledError, ThreadPoolExecutor
+from concurrent.futures import CancelledError, ThreadPoolExecutor, wait
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -182,14 +183,53 @@ def test_each_wheel_is_installed_once_and_no_other_can_alter_it(tmp_path, publis
         assert (folder / "one.py").read_text() == "VERSION = '1'"
 
 
-def test_a_call_stops_waiting_once_another_has_installed_its_wheel(tmp_path, monkeypatch):
+@pytest.fixture
+def slow_wheel(tmp_path, monkeypatch):
+    """A cache of 1 MiB, in which pip works on ``slow==1`` until an event, after writing `size` bytes."""
+    monkeypatch.setattr(installer, "FREE_BYTES_MIN", 0)
     monkeypatch.setattr(installer, "POLL_SECONDS", 0.001)
-    packages = Packages(tmp_path / "packages", 1 << 30)
-    wheel = tmp_path / "wheel"
-    with packages._installing:
-        # The first check stands for the other call. A second one would fail.
-        packages._add(wheel, "one==1", pytest.fail, wheel.mkdir)
-    assert wheel.exists()
+    packages = Packages(tmp_path / "packages", 1 << 20)
+    begun, may_end, lines = threading.Event(), threading.Event(), []
+
+    def pip(_command, line, staging, _check):
+        lines.append(line)
+        (staging / "target" / line).write_bytes(bytes(700_000 if line == "slow==1" else 400_000))
+        packages._make_room(staging, installer._size(staging), line)
+        if line == "slow==1":
+            begun.set()
+            assert may_end.wait(60)
+
+    monkeypatch.setattr(packages, "_pip", pip)
+    with ThreadPoolExecutor(1) as threads, ExitStack() as held:
+        slow = threads.submit(held.enter_context, use(packages, "slow==1"))
+        assert begun.wait(60)
+        yield packages, slow, may_end, lines
+        may_end.set()
+        wait([slow])
+
+
+def test_a_slow_and_large_wheel_neither_delays_another_nor_takes_its_room(slow_wheel):
+    packages, slow, may_end, _ = slow_wheel
+    with use(packages, "quick==1") as folder:
+        assert [file.name for file in folder.iterdir()] == ["quick==1"]
+        assert not slow.done()
+        may_end.set()
+        assert "no space for slow==1" in str(slow.exception(60))
+
+
+def test_a_call_waits_for_the_wheel_that_another_installs(slow_wheel):
+    packages, slow, may_end, lines = slow_wheel
+    with packages.use(PYTHON, ["slow==1"], threading.Event(), lambda _: may_end.set()) as folder:
+        assert (folder, lines) == (slow.result(60), ["slow==1"])
+
+
+def test_installations_beyond_the_limit_wait(slow_wheel, monkeypatch):
+    packages, _, _, lines = slow_wheel
+    monkeypatch.setattr(installer, "INSTALLATIONS_MAX", 1)
+    stop = threading.Event()
+    with pytest.raises(CancelledError), packages.use(PYTHON, ["quick==1"], stop, lambda _: stop.set()):
+        pass
+    assert lines == ["slow==1"]
 
 
 @pytest.mark.long

@@ -39,6 +39,8 @@ from noria.work.distributions import applies, declared_by, normalised, parse, re
 SECONDS_MAX: Final = 3600
 """For all packages of one call."""
 PACKAGES_MAX: Final = 2048
+INSTALLATIONS_MAX: Final = 16
+"""Each is a process outside any jail. A caller has one at a time, so that many callers wait for no other."""
 FREE_BYTES_MIN: Final = 2 << 30
 POLL_SECONDS: Final = 0.5
 PIP_OPTIONS: Final = (
@@ -73,7 +75,9 @@ class Packages:
         )
         self._bytes_max = bytes_max
         self._lock = threading.Lock()
-        self._installing = threading.Lock()
+        self._installation_ended = threading.Condition(self._lock)
+        self._staged: dict[Path, int] = {}
+        """The scratch folder of each wheel that is being installed, with its present size."""
         self._users: Counter[Path] = Counter()
         for leftover in (self._trees, self._staging):
             shutil.rmtree(leftover, ignore_errors=True)
@@ -119,7 +123,8 @@ class Packages:
 
         def fill(target: Path) -> None:
             pip = describe(Path(sys.executable)).pip()
-            self._pip([*pip, "download", *PIP_OPTIONS, *platform, "--dest", str(target), line], line, check)
+            command = [*pip, "download", *PIP_OPTIONS, *platform, "--dest", str(target), line]
+            self._pip(command, line, target.parent, check)
             if [file.suffix for file in target.iterdir()] != [".whl"]:
                 raise NoWheel(f"pip has not downloaded one wheel for {line}")
 
@@ -192,53 +197,60 @@ class Packages:
 
     def _add(self, wheel: Path, line: str, fill: Callable[[Path], None], check: Callable[[], None]) -> None:
         """Make the folder `wheel` at once or not at all, unless another call does so first."""
-        while not self._installing.acquire(timeout=POLL_SECONDS):
-            check()
-            # The other call takes the lock again at once, for each of its packages.
+        staging = self._staging / wheel.name
+        with self._installation_ended:
+            while not wheel.exists() and (staging in self._staged or len(self._staged) >= INSTALLATIONS_MAX):
+                check()
+                self._installation_ended.wait(POLL_SECONDS)
             if wheel.exists():
                 return
+            self._staged[staging] = 0
         try:
-            if not wheel.exists():
-                target = self._staging / "target"
-                target.mkdir(parents=True)
-                fill(target)
-                self._make_room(size := _size(target), line)
-                _sync(target, check)
-                with self._lock:
-                    self._sizes[target.rename(wheel)] = size
+            target = staging / "target"
+            target.mkdir(parents=True)
+            fill(target)
+            self._make_room(staging, size := _size(target), line)
+            _sync(target, check)
+            with self._lock:
+                self._sizes[target.rename(wheel)] = size
+                self._staged[staging] = 0
         finally:
-            shutil.rmtree(self._staging, ignore_errors=True)
-            self._installing.release()
+            shutil.rmtree(staging, ignore_errors=True)
+            with self._installation_ended:
+                del self._staged[staging]
+                self._installation_ended.notify_all()
 
     def _install(
         self, python: Interpreter, line: str, stop: threading.Event, check: Callable[[], None], target: Path
     ) -> None:
+        staging = target.parent
+
         def check_space() -> None:
             check()
-            self._make_room(_size(self._staging), line)
+            self._make_room(staging, _size(staging), line)
 
         source = [line]
         if self._supplier is not None:
-            source = ["--no-index", str(self._supplier.fetch(stop, python, line, self._staging, check_space))]
+            source = ["--no-index", str(self._supplier.fetch(stop, python, line, staging, check_space))]
         command = [*python.pip(), "install", *PIP_OPTIONS, "--no-user", "--target", str(target), *source]
-        self._pip(command, line, check)
+        self._pip(command, line, staging, check)
 
-    def _pip(self, command: Sequence[str], line: str, check: Callable[[], None]) -> None:
-        with (self._staging / "log").open("w+", errors="replace") as log:
+    def _pip(self, command: Sequence[str], line: str, staging: Path, check: Callable[[], None]) -> None:
+        with (staging / "log").open("w+", errors="replace") as log:
             process = subprocess.Popen(
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                cwd=self._staging,
-                env={**os.environ, "TMPDIR": str(self._staging)},
+                cwd=staging,
+                env={**os.environ, "TMPDIR": str(staging)},
                 umask=0o022,
                 start_new_session=True,
             )
             try:
                 while process.returncode is None:
                     check()
-                    self._make_room(_size(self._staging), line)
+                    self._make_room(staging, _size(staging), line)
                     with suppress(subprocess.TimeoutExpired):
                         process.wait(POLL_SECONDS)
             finally:
@@ -250,20 +262,25 @@ class Packages:
                 last = "\n".join(one.rstrip()[:140] for one in deque(log, 2))
                 raise NoWheel(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
 
-    def _make_room(self, size: int, line: str) -> None:
-        """Remove the wheels that have been unused for longest, until `size` more bytes fit."""
+    def _make_room(self, staging: Path, size: int, line: str) -> None:
+        """Remove the wheels that have been unused for longest, until `size` bytes in `staging` fit."""
         with self._lock:
+            self._staged[staging] = size
             while (
-                sum(self._sizes.values()) + size > self._bytes_max
+                sum(self._sizes.values()) + sum(self._staged.values()) > self._bytes_max
                 or shutil.disk_usage(self._wheels).free < FREE_BYTES_MIN
             ):
                 if not (idle := self._sizes.keys() - self._users.keys()):
+                    # Only the largest installation gives up, so that it takes no other with it.
+                    fits_alone = sum(self._sizes.values()) + size <= self._bytes_max
+                    if fits_alone and size < max(self._staged.values()):
+                        return
                     raise MachineFailure(f"no space for {line}: free the disk, or raise --native-storage")
                 oldest = min(idle, key=lambda wheel: wheel.stat().st_mtime)
                 del self._sizes[oldest]
                 # Links would keep the files, and a half-removed folder must not count as installed.
                 for folder in (oldest, *(set(self._trees.iterdir()) - self._users.keys())):
-                    shutil.rmtree(folder.rename(self._staging / "old"))
+                    shutil.rmtree(folder.rename(staging / "old"))
 
 
 def _checker(stop: threading.Event) -> Callable[[], None]:
