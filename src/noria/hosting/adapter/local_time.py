@@ -47,6 +47,19 @@ def install() -> None:
     tzset()
 
 
+def replace_clocks(read: Callable[[], int]) -> None:
+    """Let every clock show what `read` returns, in nanoseconds since 1970. Call this after `install`."""
+    for name in ("time", "monotonic", "perf_counter", "process_time"):
+        vars(time)[name] = staticmethod(lambda: read() / 1e9)
+        vars(time)[f"{name}_ns"] = staticmethod(read)
+    _replace(
+        datetime,
+        now=classmethod(lambda kind, tz=None: kind.fromtimestamp(time.time(), tz)),
+        utcnow=classmethod(lambda kind: kind.now(UTC).replace(tzinfo=None)),
+    )
+    vars(sys)["_clear_internal_caches"]()
+
+
 def tzset() -> None:
     """Read ``TZ``, which names a zone or holds POSIX rules."""
     global zone, _setting

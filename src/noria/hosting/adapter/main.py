@@ -14,6 +14,7 @@ from pathlib import Path
 from . import (
     commands,
     databases,
+    draws,
     frameworks,
     leftovers,
     local_time,
@@ -40,6 +41,7 @@ def start() -> None:
         stand_ins.install()
         local_time.install()
         databases.install()
+        draws.begin()
         with commands.pending():
             # A command may have chosen another zone.
             local_time.tzset()
@@ -49,7 +51,9 @@ def start() -> None:
             frameworks.warm_up()
             leftovers.end_start_up()
             restarts.end()
-            memory.end_start_up({"app": application, "the lifespan's state": getattr(_answer, "state", None)})
+            roots = {"app": application, "the lifespan's state": getattr(_answer, "state", None)}
+            draws.end(roots)
+            memory.end_start_up(roots)
             restarts.check_reload()
             databases.end_start_up()
     except BaseException as error:

@@ -137,6 +137,12 @@ def _check(batches: list[Batch]) -> None:
 
 def warn(name: str) -> None:
     """Log that the changes to a variable are lost."""
+    if not _walk.generators.isdisjoint((name, name.rpartition(".")[0])):
+        advise(
+            f"the request has used the random generator {name}, which the start-up has seeded, so every "
+            "request gets the same numbers; use `secrets`, or a random.Random() without a seed"
+        )
+        return
     bases = _walk.stores.get(name, object).__mro__
     remedy = next((REMEDIES[base.__name__] for base in bases if base.__name__ in REMEDIES), REMEDY)
     if name in _walk.stores and bases[0].__name__ not in name:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-from . import databases, memory, open_files
+from . import databases, memory, open_files, seeds
 from .advice import advise
 
 RECORD: Final = Path("/noria-start")
@@ -88,6 +88,8 @@ def check_reload() -> None:
             memory.warn(name)
             _record["futile"] += [[name, source] for source in _record["sources"]]
     _record.pop("sources", None)
+    # The owner's machine then looks for the values that were drawn.
+    _record["has_drawn"] = seeds.has_drawn()
     try:
         _save()
     except OSError:

@@ -7,19 +7,36 @@ from weakref import WeakValueDictionary
 
 _unseeded: Final = WeakValueDictionary[int, random.Random]()
 _seed: Final = random.Random.seed
+_urandom: Final = os.urandom
+_has_read = False
+_first_state: object = None
 
 
 def install() -> None:
-    """Watch for generators, before the application is imported."""
+    """Watch for generators and random bytes, before the application is imported."""
+    global _first_state
+
+    def urandom(size: int, /) -> bytes:
+        global _has_read
+        _has_read = True
+        return _urandom(size)
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        _seed(self, a, version)
+        _seed(self, int.from_bytes(urandom(32)) if a is None else a, version)
         _unseeded.pop(id(self), None)
         if a is None:
             _unseeded[id(self)] = self
 
     random.seed()
+    _first_state = random.getstate()
     random.Random.seed = seed  # type: ignore[method-assign]
+    # Like a built-in function, it must not become a method as the attribute of a class.
+    vars(os)["urandom"] = vars(random)["_urandom"] = staticmethod(urandom)
+
+
+def has_drawn() -> bool:
+    """Return whether the start-up may have used random numbers."""
+    return _has_read or random.getstate() != _first_state
 
 
 def is_seeded(generator: random.Random) -> bool:

@@ -81,6 +81,8 @@ class Walk:
         self.thorough = thorough
         self.watches: list[Watch] = []
         self.stores: dict[str, type] = {}
+        self.generators: set[str] = set()
+        """The names of the random generators."""
         self.skipped = ""
         """The name of the first object that was beyond the last limit."""
         self._seen: dict[int, object] = {}
@@ -132,7 +134,10 @@ class Walk:
                 self._push(f"{name}()", [thing()], is_own)
         elif kind.__name__ == "Element" and kind.__module__ == XML:
             self._push(name, thing, is_own)
-        if is_own and (read := _reader(thing)):
+        # A generator is no cache, so it counts also if a library holds it.
+        if is_generator := issubclass(kind, random.Random):
+            self.generators.add(name)
+        if (is_own or is_generator) and (read := reader(thing)):
             self.watches.append(watches.of_value(name, thing, read))
         if kind.__module__ in ("builtins", "itertools") and hasattr(kind, "__next__") and kind not in FRAMES:
             self._push(name, gc.get_referents(thing), is_own)
@@ -222,7 +227,7 @@ class Walk:
             role = Role.LIBRARY
         if role is Role.STORE:
             self.stores[name] = kind
-        dictionary, slots = _layout(kind)
+        dictionary, slots = layout(kind)
         if dictionary is not None:
             self._attributes(name, thing, dictionary.__get__(thing), role)
         if slots and role is not Role.FRAMEWORK:
@@ -304,9 +309,11 @@ def strays(*, libraries: bool) -> list[tuple[str, Any]]:
     """Return the objects that a walk from the modules may miss, because only a framework holds them."""
     everything = gc.get_objects()
     roles = (Role.LIBRARY,) if libraries else (Role.OWN, Role.DERIVED, Role.STORE)
-    kinds = {kind for kind in set(map(type, everything)) if role_of(kind) in roles}
+    present = set(map(type, everything))
+    kinds = {kind for kind in present if role_of(kind) in roles}
     if not libraries:
         kinds |= {databases.Connection, *FRAMES}
+        kinds |= {kind for kind in present if issubclass(kind, random.Random)}
     chosen = itertools.compress(everything, map(kinds.__contains__, map(type, everything)))
     return [(_describe(thing), thing) for thing in chosen]
 
@@ -321,7 +328,7 @@ def _describe(thing: Any) -> str:
     return f"{file}:{kind.__qualname__}()" if file else f"{kind.__module__}.{kind.__qualname__}()"
 
 
-def _reader(thing: Any) -> Callable[[Any], object] | None:
+def reader(thing: Any) -> Callable[[Any], object] | None:
     """Return a function that reads the state of a compiled object, if it has any."""
     kind: Any = type(thing)
     if issubclass(kind, io.StringIO | io.BytesIO):
@@ -344,7 +351,7 @@ def _reader(thing: Any) -> Callable[[Any], object] | None:
 
 
 @cache
-def _layout(kind: type) -> tuple[Any, dict[str, Any]]:
+def layout(kind: type) -> tuple[Any, dict[str, Any]]:
     """Return the descriptors of an object's dictionary and slots. A proxy's own would run its code."""
     dictionaries = (vars(base).get("__dict__") for base in kind.__mro__)
     compiled = (each for each in dictionaries if type(each) in (GetSetDescriptorType, MemberDescriptorType))

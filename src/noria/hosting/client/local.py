@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from noria.hosting.advice import Advice
+from noria.hosting.client.draws import warning_of_draws
 from noria.hosting.client.packing import Packed
 from noria.hosting.host.store import AppStore
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
@@ -63,6 +64,11 @@ class LocalApp:
             advice = "" if "is a compiled package" in last else "; if it is a package, install it"
             last = re.sub(r"\. Site initialization .*", advice, last)
             raise CannotHost(f"the application does not start: {last or done.status.name.lower()}")
+
+    async def check_draws(self) -> None:
+        """Log the random values that the start-up keeps in memory. This may take two more start-ups."""
+        async with self._turn:
+            self._on_log(await warning_of_draws(self._runner, self.position, self))
 
     async def visit(self, request: HttpRequest) -> HttpResponse:
         """Return the application's response, or raise `HttpError`."""
@@ -120,7 +126,8 @@ async def running(
     with (folder / "lock").open("a+") as lock:
         if holder := lock_as_owner(lock):
             raise CannotHost(f"process {holder} uses {folder}; stop it, or choose another with --state")
-        runner = Runner(1)
+        # The second worker starts only for the trials of `check_draws`, which run side by side.
+        runner = Runner(2)
         try:
             if packed.settings.kind == "python":
                 await asyncio.to_thread(ensure_installed)
@@ -136,5 +143,5 @@ async def running(
 async def try_start(packed: Packed, on_log: OnLog = lambda _: None) -> None:
     """Run the start-up without a state, or raise `CannotHost`. `on_log` gets its warnings and traceback."""
     with TemporaryDirectory() as folder:
-        async with running(packed, Path(folder), on_log, thorough=False):
-            pass
+        async with running(packed, Path(folder), on_log, thorough=False) as app:
+            await app.check_draws()

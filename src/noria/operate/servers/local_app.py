@@ -21,6 +21,7 @@ async def serve_app(
 ) -> None:
     """Serve on loopback until SIGINT or SIGTERM. `on_ready` receives the URL."""
     async with running(packed, state, show_log) as app:
+        await app.check_draws()
         front = Front(Gateway(app).answer, GatewaySettings(rate=0))
         server = HttpServer(front, RpcConfig(host="127.0.0.1", port=port, shutdown_seconds=1.0))
         server.bind()
