@@ -3,6 +3,7 @@
 import io
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -13,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from noria.cli.network.group import operating
@@ -85,10 +87,10 @@ class Computer:
         self.stack.callback(child.kill)
         return child
 
-    def found_alone(self) -> None:
+    def found_alone(self, *words: str) -> None:
         """Create a group with a quick chain."""
         program = [sys.executable, "-c", QUICK_FOUNDER]
-        creating = self.start("create", "uni", "--machines", "1", *LOCAL, program=program)
+        creating = self.start("create", "uni", "--machines", "1", *LOCAL, *words, program=program)
         assert creating.wait(LIMIT_SECONDS) == 0, creating.communicate()
 
 
@@ -121,9 +123,13 @@ def line_with(child: subprocess.Popen[str], words: str) -> str:
 @pytest.mark.usefixtures("runtime")
 def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_path: Path) -> None:
     founder, laptop = computer("founder"), computer("laptop")
-    founder.found_alone()
+    founder.found_alone("--gateway", "0")
     assert "Your wallet contains 100 NOR." in laptop.output("use", founder.output("invite").split()[-1])
-    assert "Disk: the chain uses " in founder.output("status")
+    status = founder.output("status")
+    assert "Disk: the chain uses " in status
+    (port,) = re.findall(r"This machine is a gateway: http://NAME.localhost:(\d+)", status)
+    page = httpx.get(f"http://127.0.0.1:{port}", headers={"host": "nothing.localhost"}, trust_env=False)
+    assert "No application has the name nothing." in page.text
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
     job = noria("job", "run", script, "--replicas", "1", environment=laptop.environment)
     assert (job.returncode, "7777" in job.stdout) == (0, True), job

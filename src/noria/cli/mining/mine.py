@@ -33,7 +33,7 @@ from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolde
 from noria.operate.miner.machine import check_enclave_machine
 from noria.operate.miner.network import NetworkTarget, chain_files, find_target
 from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
-from noria.operate.miner.settings import check_enclave_options, relay_settings
+from noria.operate.miner.settings import check_enclave_options, relay_settings, unread_variables
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 
@@ -212,6 +212,8 @@ def mine(
         bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
     relays = relay_settings(relay)
     reporter = EventReporter(partial(print_event, as_json=json_output))
+    if unread := unread_variables():
+        reporter.warn(unread)
     with MineFolder(folder) as home:
         target = find_target(home, local, spec, bootstrap)
         notify_if_simulated(target.chain.simulated_enclaves)

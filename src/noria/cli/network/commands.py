@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -21,6 +21,7 @@ from noria.cli.network.local_output import announce, print_nodes
 from noria.cli.network.output import note, printer
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
 from noria.cli.network.upgrade.commands import network_app
+from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import Output, json_text
 from noria.client.providers import saved_network
@@ -32,6 +33,7 @@ from noria.operate.miner.folder import LOG
 from noria.operate.miner.log import last_lines
 from noria.operate.network.disk import disk_line, disk_use
 from noria.operate.network.group.folder import Member
+from noria.operate.network.group.gateway import gateway_settings
 from noria.operate.network.local import (
     LocalOptions,
     close_lingering_jobs,
@@ -103,6 +105,8 @@ def up(
             show_default="yes, in a new network",
         ),
     ] = None,
+    gateway: GatewayOptions,
+    no_gateway: NoGatewayOption = False,
     until: Annotated[
         Until,
         typer.Option(help="Milestone that every node must reach before the command returns."),
@@ -139,12 +143,19 @@ def up(
         from noria.cli.network.group import operating
         from noria.operate.network.group import process
 
+        serving = gateway_settings(member.gateway, asdict(gateway), is_off=no_gateway)
+        member = process.change_gateway(folder, member, serving, report)
         process.change_reporter_programs(folder, install_programs(reporter_program), report)
         member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
         member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     if foreground:
         raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
+    if no_gateway or any(value not in (None, []) for value in asdict(gateway).values()):
+        raise BadArgument(
+            f"the options of a gateway apply only to a group, and {folder} holds none: remove them, because "
+            "a local network's first node is a gateway already"
+        )
     options = LocalOptions(
         nodes=nodes,
         units=units,

@@ -1,4 +1,4 @@
-"""The options of the gateway of ``noria node``."""
+"""The options of the gateway of ``noria node`` and of a group's member."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import typer
 
 _option: Final = partial(typer.Option, rich_help_panel="Gateway")
+NoGatewayOption = Annotated[bool, _option("--no-gateway", help="Forget a member's saved gateway.")]
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import fields
 from typing import Any, Final
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.node.config import RELAY_MODES, NodeConfig, check_pccs
+from noria.node.config_sources import ENVIRONMENT_PREFIX
 from noria.node.errors import InvalidConfiguration, InvalidSetting
 from noria.node.services.oracle_settings import fetch_settings
 from noria.primitives.errors import BadArgument, bad_argument
 
 SIMULATED_NETWORK: Final = f"this network's enclaves are {SIMULATED_NOTICE}"
+_READ_ELSEWHERE: Final = ("NORIA_MODELS", "NORIA_ORACLE_", "NORIA_PASSWORD_FILE", "NORIA_PCCS")
+"""Variables for a node's settings that a miner or another command reads too."""
 
 
 def check_enclave_options(*, enclave: bool, pccs: str | None, registers: bool, has_bond: bool) -> None:
@@ -61,3 +65,14 @@ def with_environment(settings: Mapping[str, Any]) -> dict[str, Any]:
     with bad_argument(InvalidConfiguration):
         fetch_settings(settings.get("oracle_hosts", ()), settings.get("oracle_roots"), deny, proxy)
     return {**settings, "oracle_deny": deny, "oracle_proxy": proxy}
+
+
+def unread_variables(*read: str) -> str:
+    """Return a warning of the variables that only `noria node` reads, if any. `read` exempts prefixes."""
+    names = (ENVIRONMENT_PREFIX + each.name.upper() for each in fields(NodeConfig))
+    unread = [
+        name for name in names if os.environ.get(name) and not name.startswith((*_READ_ELSEWHERE, *read))
+    ]
+    if not unread:
+        return ""
+    return f"only `noria node` reads {', '.join(unread)}: this command takes its settings from its options"

@@ -15,6 +15,7 @@ from noria.cli.network.output import printer, sentences
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import Output, json_text, warn
 from noria.operate.miner.events import enclave_line
+from noria.operate.miner.settings import unread_variables
 from noria.operate.network.disk import disk_line
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import (
@@ -22,6 +23,7 @@ from noria.operate.network.group.folder import (
     command_for,
     require_chain,
 )
+from noria.operate.network.group.gateway import GATEWAY_VARIABLES
 from noria.operate.network.group.leaving import describe_loss, remove_member
 from noria.operate.network.upgrade.advice import coming_forks
 from noria.primitives.errors import BadArgument, OperationError
@@ -31,6 +33,8 @@ from noria.primitives.text import one_line
 
 def up(folder: Path, member: Member, *, foreground: bool, as_json: bool) -> Output | None:
     """Start this machine's node. In the foreground, it prints the events of `noria mine` until it stops."""
+    if unread := unread_variables(GATEWAY_VARIABLES):
+        warn(unread)
     if foreground:
         require_chain(folder, member)
         from noria.operate.network.group.node import run_member
@@ -123,6 +127,8 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
             yield f"Members for native code: {count_of(len(members['miners']), 'miner')}{wallet}.{own}"
             if members["retired"]:
                 yield f"Retired founders: {', '.join(members['retired'])}."
+        if found["running"] and (gateway := found["gateway"]):
+            yield f"This machine is a gateway: {gateway.replace('{name}', 'NAME')}."
         if disk := found.get("disk"):
             yield disk_line([disk])
         if oracle := found["oracle"]:

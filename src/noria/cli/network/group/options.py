@@ -14,10 +14,12 @@ from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network.output import printer
+from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.node_options import RelayOption
 from noria.operate.miner.folder import group_folder
 from noria.operate.miner.options import CORES_MAX
 from noria.operate.network.group.folder import Member
+from noria.operate.network.group.gateway import gateway_settings
 from noria.operate.network.group.settings import with_options
 
 WAIT_SECONDS: Final = 3_600.0
@@ -83,6 +85,8 @@ class MemberOptions:
     native: NativeOptions
     sharing: SharingOptions
     hosting: HostingOption = None
+    gateway: GatewayOptions
+    no_gateway: NoGatewayOption = False
     service: Annotated[
         bool | None,
         typer.Option(
@@ -105,6 +109,7 @@ class MemberOptions:
             cores=self.cores,
             service=self.service,
             hosting=self.hosting,
+            gateway=gateway_settings(member.gateway, asdict(self.gateway), is_off=self.no_gateway),
             oracle=self.oracle.settings() or None,
             native=self.native.settings(self.folder or group_folder(), member.native, member.fleet),
             sharing=self.sharing.settings(member.sharing),

@@ -81,6 +81,8 @@ class Member(msgspec.Struct, frozen=True):
         Whether this machine's owner lets it host web applications.
     fleet, sharing
         The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
+    gateway
+        The settings of `NodeConfig` that begin with ``gateway``. They are empty if the node is none.
     """
 
     name: str
@@ -108,6 +110,7 @@ class Member(msgspec.Struct, frozen=True):
     hosting: bool = False
     fleet: dict[str, Any] = {}
     sharing: dict[str, Any] = {}
+    gateway: dict[str, Any] = {}
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"

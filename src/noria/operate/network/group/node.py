@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import structlog
@@ -28,6 +28,7 @@ from noria.operate.miner.options import MiningOptions, usable_cores
 from noria.operate.miner.settings import relay_settings
 from noria.operate.network.group.folder import STATE, Member, NodeState
 from noria.operate.network.group.using import select_own_network
+from noria.operate.servers.gateway import serving_gateway
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.error_text import describe
 from noria.primitives.errors import OperationError
@@ -85,7 +86,8 @@ class _MemberNode(MinerNode):
             if fund is not None:
                 tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
             tasks.spawn(payer.admissions.keep_expelling())
-            async with super().methods(full) as methods:
+            gateway = serving_gateway(full, lambda _, text: self.reporter.report("gateway", text))
+            async with gateway, super().methods(full) as methods:
                 methods.include(group_registry(reception, payer))
                 yield methods
         finally:
@@ -141,6 +143,10 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
     config = replace(config, checkpoint=member.checkpoint or None, full=member.full, hosting=member.hosting)
     config = replace(config, rpc_host=member.host, **relay_settings(member.relay))
+    gateway: dict[str, Any] = {
+        name: tuple(value) if isinstance(value, list) else value for name, value in member.gateway.items()
+    }
+    config = replace(config, **gateway)
     return _MemberNode(
         home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, selects_network
     )

@@ -51,7 +51,7 @@ ALONE_SECONDS: Final = 15.0
 """Time after which the command stops waiting for the peers of a registered miner."""
 RELAY_SECONDS: Final = 30.0
 """Time for which the command waits for a private miner's first relay."""
-_ROUTINE: Final = ("node", "synced", "faucet")
+_ROUTINE: Final = ("gateway", "node", "synced", "faucet")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,8 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
             stop(folder)
         raise
     node = Endpoint(member.url)
-    root = parse_data(node.call("noria_status")["genesisRoot"])
+    status = node.call("noria_status")
+    root = parse_data(status["genesisRoot"])
     select_own_network(folder, member, root, report, node.call("noria_nodes"))
     if state.is_funded and is_ours:
         report(
@@ -98,6 +99,8 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
     for problem in node.call("noria_status").get("storageProblems", ()):
         report("warning", problem)
     miners = _report_start(folder, member, state, autostart, report)
+    if gateway := status.get("gateway"):
+        report("info", f"Gateway: {gateway.replace('{name}', 'NAME')}")
     return RunningNode(running_pid(folder), autostart, miners)
 
 
@@ -152,6 +155,14 @@ def change_machines(
     stop_for_restart(folder, report)
     save_member(folder, changed)
     return changed
+
+
+def change_gateway(folder: Path, member: Member, gateway: dict[str, Any], report: Report) -> Member:
+    """Store a member's settings for its gateway, and stop its node if they differ from the saved ones."""
+    if gateway != member.gateway:
+        stop_for_restart(folder, report)
+        save_member(folder, member := replace(member, gateway=gateway))
+    return member
 
 
 def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, report: Report) -> None:

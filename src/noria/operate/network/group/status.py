@@ -101,6 +101,7 @@ def _ask(url: str) -> dict[str, Any]:
         "bootstrap": at["addresses"],
         "enclave": at.get("enclave"),
         "oracle": at.get("oracle"),
+        "gateway": at.get("gateway"),
         "reachability": at.get("reachability", {}),
         "problems": at["problems"],
     }
