@@ -3,6 +3,7 @@
 import asyncio
 import os
 import random
+import socket
 import tempfile
 import time
 from pathlib import Path
@@ -53,6 +54,18 @@ async def a_killed_process_cleans_nothing_up_but_loses_its_locks(world):
         assert try_lock(lock)
     assert state_of(process.pid, start) is State.GONE
     assert not Path("cleaned").exists()
+
+
+async def time_passes_while_a_stalled_process_leaves_its_socket_unread(world):
+    near, far = socket.socketpair()
+    near.setblocking(False)
+    process = Process("reader", world.computer("laptop"))
+    reading = process.spawn(asyncio.get_running_loop().sock_recv(near, 1))
+    await asyncio.sleep(1)
+    process.stall(5)
+    far.send(b"!")
+    assert await reading == b"!"
+    assert now() == 6
 
 
 async def a_death_falls_between_any_two_writes(world):
@@ -166,6 +179,7 @@ async def a_payment_survives_congestion_and_a_reorganisation(world):
     "story",
     [
         a_killed_process_cleans_nothing_up_but_loses_its_locks,
+        time_passes_while_a_stalled_process_leaves_its_socket_unread,
         a_death_falls_between_any_two_writes,
         a_full_disk_fails_files_and_databases,
         each_computer_has_its_own_wall_clock,

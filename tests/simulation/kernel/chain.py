@@ -35,6 +35,8 @@ class Chain:
         self.process = process
         self.final_number = 0
         self.sent: dict[bytes, bytes] = {}
+        self.views: dict[tuple, bytes] = {}
+        """The results of calls by block, because all processes ask the same."""
         self.dice = dice
         self._congested_until = 0.0
         self._unfinal_until = 0.0
@@ -135,6 +137,15 @@ class ChainView(NodeAccess):
             # Each process hears of a block at its own moment.
             await asyncio.sleep(min(end - now(), 1.02 - now() % 1 + self._model.dice.random() * 0.1))
         return await self.head()
+
+    async def call(self, to: bytes, data: bytes, *, sender=None, value=0) -> bytes:
+        views = self._model.views
+        key = self._state_block().hash, to, data, sender, value
+        if key in views:
+            await self._ask_node()
+        else:
+            views[key] = await super().call(to, data, sender=sender, value=value)
+        return views[key]
 
     async def finalised_number(self) -> int:
         await self._ask_node()

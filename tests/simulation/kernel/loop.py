@@ -3,10 +3,11 @@
 import asyncio
 import itertools
 import random
+import selectors
 
 from tests.simulation.kernel.processes import report_crash
 from tests.simulation.kernel.trace import RUNNING, TRACE, Broken, fail
-from tests.virtual_time import VirtualLoop
+from tests.virtual_time import Deadlock, VirtualLoop
 
 THREAD_SECONDS_MAX = 0.004
 """Work in a thread takes up to this long, so that other events can fall before and after it."""
@@ -41,6 +42,7 @@ class SimulatedLoop(VirtualLoop):
     def __init__(self, dice: random.Random) -> None:
         super().__init__()
         self._dice = dice
+        self._selector.select = self._select
         self.set_task_factory(lambda loop, work, **options: _NumberedTask(work, loop=loop, **options))
         self.set_exception_handler(_on_exception)
         run = asyncio.Handle._run
@@ -68,6 +70,21 @@ class SimulatedLoop(VirtualLoop):
     def create_future(self) -> asyncio.Future:
         return _NumberedFuture(loop=self)
 
+    def _select(self, timeout: float | None) -> list:
+        """Return the sockets that are ready, or else let the time pass.
+
+        A dead or stalled process never reads its socket, which must not hold the clock up.
+        """
+        selector = self._selector
+        # The loop always watches a socket of its own, which nothing here uses.
+        ready = selectors.DefaultSelector.select(selector, 0) if len(selector._fd_to_key) > 1 else []
+        ready = [(key, events) for key, events in ready if any(map(_is_awake, filter(None, key.data)))]
+        if not ready and timeout != 0:
+            if timeout is None:
+                raise Deadlock("all tasks are waiting and no timer is scheduled")
+            self.now += timeout
+        return ready
+
     def _run_once(self) -> None:
         super()._run_once()
         if TRACE.failure is not None:
@@ -92,6 +109,11 @@ class SimulatedLoop(VirtualLoop):
 
         self.call_later(self._dice.random() * THREAD_SECONDS_MAX, work)
         return future
+
+
+def _is_awake(handle: asyncio.Handle) -> bool:
+    process = handle._context.get(RUNNING)
+    return process is None or not (process.is_dead or process.stalled_until)
 
 
 def _on_exception(_: asyncio.AbstractEventLoop, context: dict) -> None:
