@@ -40,6 +40,8 @@ NORIA_RELEASED ?= ../shared/released
 PYTEST_WORKERS ?= $(shell echo $$(($$($(COUNT_CORES)) + 2)))
 # The folder for the JUnit reports of `make test` and `make test-long`.
 REPORTS ?= build/reports
+# `make affected` tests what has changed since the last commit that this one shares.
+BASE ?= main
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
 # Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8'.
@@ -87,7 +89,7 @@ need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1;
 conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
 	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability real-pools real-servers runtime rust rust-tests science servers soak wheel
+.PHONY: help affected build tools demo docs quick test test-long check lint format bench conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability real-pools real-servers runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -112,6 +114,11 @@ wheel: $(WHEEL_TOOLS) rust ## Build a wheel for this system in dist, and try it 
 
 quick: build tools peers ## Run the Python tests that are not marked slow
 	@$(PYTEST) -m 'not slow and not conformance and not soak'
+
+affected: build tools peers ## Run the Python tests of the packages that have changed since BASE (main)
+	@tests=$$($(BIN)/python scripts/affected.py '$(BASE)'); \
+		if [ -z "$$tests" ]; then echo "Nothing has changed since $(BASE): name an earlier commit in BASE"; \
+		else echo "$$tests"; $(PYTEST) $$tests; fi
 
 test-%: build tools peers ## Run the tests of one Python package or Rust crate, such as test-rpc
 	@$(if $(filter $*,$(PACKAGES)),,echo "unknown package '$*': choose from $(PACKAGES)" >&2; exit 1)
