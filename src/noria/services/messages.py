@@ -12,7 +12,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from noria.hosting.heads import Number, Word
+from noria.hosting.heads import Host, Number, Word
 from noria.hosting.links import Links
 from noria.network.config import MEBIBYTE
 from noria.services.protocol import BATCH_BYTES_MAX, service_protocol
@@ -20,6 +20,10 @@ from noria.services.settings import Command, ServiceSettings
 
 OUTPUT_BYTES_MAX: Final = MEBIBYTE
 EARLIER_MAX: Final = 7
+LEADERS_MAX: Final = 32
+STOP_SECONDS_MAX: Final = 600
+RELEASE: Final = 1
+"""The `stop_seconds` that end a stop. To release 0.4.0 they are a stop of one second, which replaces it."""
 
 
 _Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
@@ -76,6 +80,14 @@ class ServiceStatus(_Message, frozen=True):
         The Unix time at which this host has set newer data aside, or 0.
     awaits_answers
         False for a host of release 0.4.0, whose server is ``running`` as soon as it opens its port.
+    replicates_stops
+        False for a host of release 0.4.0, which keeps the owner's stop only in its memory.
+    stopped_until
+        The Unix time at which the stop in this host's newest head ends, or 0.
+    has_data
+        Whether it has a ``/data``. One that no longer leads has yet to set that aside.
+    term, former_leaders
+        The hash of a term, and the leaders that were replaced in the week before, if it has seen them all.
     """
 
     phase: Phase
@@ -91,6 +103,11 @@ class ServiceStatus(_Message, frozen=True):
     skipped: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
     left_at: Number = 0
     awaits_answers: bool = False
+    replicates_stops: bool = False
+    stopped_until: Number = 0
+    has_data: bool = False
+    term: Annotated[bytes, Meta(max_length=32)] = b""
+    former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
 
 
 class Opening(_Message, frozen=True):
@@ -159,11 +176,14 @@ class Progress(_Message, frozen=True):
 class TakeCopy(_Message, frozen=True):
     """The owner: confirm a copy that begins after the first call with this `id`. The answer is `Copied`.
 
-    Before a closing or a restore, `stop_seconds` stops the server first, and keeps it stopped that long.
+    Before a closing or a restore, `stop_seconds` stops the server first, and the copy's head keeps it stopped
+    for at least half that time. `RELEASE` ends the stop and takes no copy. The host then refuses later stops
+    of that `session`, because an order can arrive after the release that should have followed it.
     """
 
     id: _Id
-    stop_seconds: Annotated[int, Meta(ge=0, le=600)] = 0
+    stop_seconds: Annotated[int, Meta(ge=0, le=STOP_SECONDS_MAX)] = 0
+    session: _Session = b""
 
 
 class Copied(_Message, frozen=True):

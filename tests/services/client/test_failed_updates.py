@@ -9,6 +9,7 @@ import pytest
 from noria.bindings.access import ChainAccessError
 from noria.hosting.client.hosted_app import Installed
 from noria.hosting.client.owner import HostsFailed
+from noria.hosting.client.surveys import Basis
 from noria.hosting.http_messages import HttpError
 from noria.primitives.errors import OperationError
 from noria.services.client import hosted_service, starting
@@ -90,7 +91,7 @@ async def test_the_last_words_say_what_serves(before, failures, back, words, mon
     monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))
     hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
     hosted.owner().ask_all.return_value = {}, {}
-    installed = Installed(None, 2, 3, None, 0, [])
+    installed = Installed(Mock(), 2, 3, None, 0, [])
     hosted.install.side_effect = [installed, back or replace(installed, version=3)]
     service = hosted_service.HostedService(hosted)
     service._hosts.standing.return_value = standing(**before)
@@ -98,4 +99,4 @@ async def test_the_last_words_say_what_serves(before, failures, back, words, mon
     settings = ServiceSettings(("serve",), "3.12")
     previous, new = (hosted_service._Version(Mock(), {}, settings) for _ in range(2))
     with pytest.raises(OperationError, match=words):
-        await service._replace(previous, new, Mock(), check="/health")
+        await service._replace(previous, new, Basis(), Mock(), check="/health")

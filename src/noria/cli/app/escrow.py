@@ -17,7 +17,7 @@ from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.times import format_duration, format_time
-from noria.services.client.hosted_service import HostedService, by_kind, is_service, open_hosted
+from noria.services.client.hosted_service import HostedService, by_kind, close_any, is_service, open_hosted
 
 app = typer.Typer()
 
@@ -95,7 +95,7 @@ async def close(
     """
     key = keys.key()
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
-        closing = await (await by_kind(hosted)).close(force=force)
+        closing = await close_any(hosted, force=force)
         if closing.seconds_left is not None:
             last = closing.last_block
             when = format_duration(closing.seconds_left)

@@ -156,14 +156,14 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
         ]
         if status.skipped:
             rows.append(("not copied", f"{', '.join(status.skipped)} (only plain files and folders are)"))
+    if standing.stopped_until:
+        span = f"for a closing or a restore, until about {format_time(min(standing.stopped_until, 1 << 36))}"
+        rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))
     for host, each in sorted(standing.answers.items()):
         address = checksum_address(host)
         if host != standing.leader and host in standing.app.hosts and not each.is_ready:
             rows.append(("not ready", f"{address} cannot take over now: {each.reason or each.phase}"))
-        if each.left_at:
-            since = format_time(min(each.left_at, 1 << 36))
-            save = f"`noria app backup {name} FILE.tar --from-host {address}`"
-            rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
+    rows += set_aside_rows(standing)
     for host in expelled:
         rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))
     if expelled and not (status and status.phase == "running"):
@@ -172,12 +172,24 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
     return [(label, one_line(text)) for label, text in rows]
 
 
+def set_aside_rows(standing: Standing) -> list[tuple[str, str]]:
+    """Return the lines about the data that hosts have set aside. A closed service has them too."""
+    rows = []
+    for host, each in sorted(standing.answers.items()):
+        if each.left_at:
+            since = format_time(min(each.left_at, 1 << 36))
+            save = f"`noria app backup {standing.app.name} FILE.tar --from-host {checksum_address(host)}`"
+            rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
+    return rows
+
+
 def service_fields(standing: Standing, expelled: list[Address]) -> dict[str, object]:
     """Return the same for ``--json``."""
     hosts = {checksum_address(host): msgspec.structs.asdict(each) for host, each in standing.answers.items()}
     return {
         "running_host": checksum_address(standing.leader) if standing.leader else None,
         "phase": standing.running.phase if standing.running else None,
+        "stopped_until": standing.stopped_until or None,
         "hosts": hosts,
         "expelled": [checksum_address(host) for host in expelled],
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Annotated
 from urllib.parse import quote
@@ -12,7 +13,7 @@ from urllib.parse import quote
 import typer
 
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
-from noria.cli.app.native import NO_SPARE, service_fields, service_rows
+from noria.cli.app.native import NO_SPARE, service_fields, service_rows, set_aside_rows
 from noria.cli.app.options import NameArgument
 from noria.cli.shared import render
 from noria.cli.shared.command import command
@@ -67,7 +68,11 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
             "state": record.state.name.lower(),
         }
         if record.state != State.OPEN:
-            return Output(f"{name} is {_standing(record)}", fields)
+            rows, service = await _ask_closed(links, record, keys)
+            text = f"{name} is {_standing(record)}"
+            if not rows:
+                return Output(text, fields)
+            return Output(f"{text}\n{render.fields(rows)}", fields | {"service": service})
         found = await read_status(links, record)
         rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
     if found.working < 3:
@@ -173,6 +178,17 @@ async def _ask_service(
     standing = await hosts.standing(with_former=True)
     expelled = await hosts.expelled(record)
     return service_rows(standing, expelled), service_fields(standing, expelled)
+
+
+async def _ask_closed(
+    links: Links, record: App, keys: KeyOptions
+) -> tuple[list[tuple[str, str]], dict[str, object] | None]:
+    """Ask for the data that the hosts of a closed service still keep. Only named hosts can have had one."""
+    if record.allowed:
+        with suppress(WalletError):
+            standing = await ServiceHosts(links, keys.key(), record.name).standing(with_former=True)
+            return set_aside_rows(standing), service_fields(standing, [])
+    return [], None
 
 
 async def _with_kinds(access: RpcAccess, apps: list[App]) -> list[tuple[App, bool]]:

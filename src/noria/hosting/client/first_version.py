@@ -75,7 +75,7 @@ async def await_final_draw(
         If finality has stopped.
     """
     app = await lease.with_hosts()
-    if await lease.is_final(app) or (await Owner(links, app).survey()).update:
+    if await lease.is_final(app) or (await Owner(links, app).survey()).shown:
         return
     seconds = EPOCHS_MAX * epoch_seconds + BLOCK_SECONDS_MAX
     final = await access.block(await access.finalised_number())
@@ -100,7 +100,7 @@ async def _is_alive(owner: Owner, seconds: float) -> bool:
     deadline = time.monotonic() + seconds
     while True:
         survey = await owner.survey()
-        if len(survey.answers) > 1 or survey.update:
+        if len(survey.answers) > 1 or survey.shown:
             return True
         if time.monotonic() > deadline:
             return False

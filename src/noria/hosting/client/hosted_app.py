@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -16,8 +17,9 @@ from noria.hosting.client.commands import Command, Terminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
-from noria.hosting.client.owner import HostsFailed, Owner, StartFailed, Survey
+from noria.hosting.client.owner import PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed, Owner, StartFailed
 from noria.hosting.client.packing import Packed
+from noria.hosting.client.surveys import Basis, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.client.visiting import address_of, open_links
 from noria.hosting.http_messages import HttpError
@@ -38,11 +40,24 @@ from noria.work.units.ids import BlobId
 INSTALL_SECONDS: Final = 180
 FINALITY_EPOCHS: Final = 4
 """Hosts obey a reset when it is final."""
+_BACKUP_ERRORS: Final = (HostsFailed, HttpError, OperationError)
 
 Flush = Callable[[], Awaitable[None]]
 """Brings all writes into the confirmed state, just before the transaction that ends the hosts' work."""
 ShowLog = Callable[[bytes], None]
 """Receives the untrusted log of a start-up."""
+
+
+class NotSaved(OperationError):
+    """A closing or a restore has ended before its transaction, because data would have been lost."""
+
+    def __init__(self, reason: str, remedy: str) -> None:
+        super().__init__(reason, remedy)
+        self.reason = reason
+        self.remedy = remedy
+
+    def __str__(self) -> str:
+        return f"{self.reason}; nothing has changed. {self.remedy}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +104,7 @@ class HostedApp:
         self.key = key
         self.lease = Lease(access, key, name)
         self.report = report
+        self._has_waited_in_vain = False
 
     @classmethod
     @asynccontextmanager
@@ -117,8 +133,11 @@ class HostedApp:
         at_once
             Do not wait until new hosts are final. A reorganisation can then empty the application.
         """
+        basis = Basis()
         if old := await self.lease.find_open():
-            await self.check_update(old, is_native=False, replace_variables=replace_variables)
+            survey = await self.known_survey(old)
+            await self.check_update(old, survey, is_native=False, replace_variables=replace_variables)
+            basis = Basis.of(old, survey)
         owned = packed.obeying(self._command_key())
         await try_start(owned, show_log)
         if not old:
@@ -127,25 +146,53 @@ class HostedApp:
         else:
             self.keep_terms(terms)
         await self.await_final_draw(at_once)
-        return await self.install(owned.version, owned.chunks, owned.settings.kind == "static", show_log)
+        is_static = owned.settings.kind == "static"
+        return await self.install(owned.version, owned.chunks, is_static, show_log, basis=basis)
 
-    async def check_update(self, old: App, *, is_native: bool, replace_variables: bool = True) -> Survey:
+    async def survey(self, app: App, *, needs_only_kind: bool = False) -> Survey:
+        """Ask the hosts until they tell the version, or until `PATIENCE_SECONDS` have passed.
+
+        After one such wait in vain, it asks only once, so that dead hosts delay a command only once.
+        """
+        owner = self.owner(app)
+        deadline = time.monotonic() + (0 if self._has_waited_in_vain else PATIENCE_SECONDS)
+        while True:
+            survey = await owner.survey()
+            if survey.is_known or (needs_only_kind and survey.tells_kind):
+                self._has_waited_in_vain &= not survey.is_known
+                return survey
+            if time.monotonic() >= deadline:
+                self._has_waited_in_vain = True
+                return survey
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def known_survey(self, app: App, *, needs_only_kind: bool = False) -> Survey:
+        """Return a `survey` on which a decision may rest, or raise `HostsFailed`. It precedes changes."""
+        survey = await self.survey(app, needs_only_kind=needs_only_kind)
+        if not (survey.tells_kind if needs_only_kind else survey.is_known):
+            raise HostsFailed(
+                f"too few hosts answer to tell the present version of {self.name} ({survey.problem:.300}), "
+                f"so nothing has changed. Try again, or if they are gone for good, run "
+                f"`noria app restore {self.name} FILE --force` or `noria app close {self.name} --force`"
+            )
+        return survey
+
+    async def check_update(
+        self, old: App, survey: Survey, *, is_native: bool, replace_variables: bool = True
+    ) -> None:
         """Raise `BadArgument` if a new version would change the kind, or lose the variables by mistake."""
-        owner = self.owner(old)
-        survey = await owner.survey()
-        if survey.update and survey.is_native != is_native:
+        if survey.shown and survey.is_native != is_native:
             kind = "a native service" if survey.is_native else "a sandboxed application"
             flag = "pass --native and its command" if survey.is_native else "leave out --native"
             raise BadArgument(
                 f"{self.name} is {kind}, and stays one while it is open. To update it, {flag}. "
                 f"For the other kind, choose another name, or first run `noria app close {self.name}`"
             )
-        if not replace_variables and (names := await owner.variables(survey)):
+        if not replace_variables and (names := await self.owner(old).variables(survey)):
             raise BadArgument(
                 f"{self.name} would lose its variables {', '.join(names)}: pass --env-file again, or an "
                 "empty file to remove them"
             )
-        return survey
 
     def keep_terms(self, terms: Terms) -> None:
         """Warn if an update names terms."""
@@ -157,9 +204,11 @@ class HostedApp:
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Installed:
         """Install the code of version `to` again, or of the previous one if that is None. The state stays."""
-        owner = self.owner(await self.lease.read())
-        old = self.earlier_version(owner, await owner.survey(), to)
-        return await self.install(await owner.folder(old.root), {}, old.is_static, show_log)
+        owner = self.owner(app := await self.lease.read())
+        survey = await self.known_survey(app)
+        old = self.earlier_version(owner, survey, to)
+        version = await owner.folder(old.root)
+        return await self.install(version, {}, old.is_static, show_log, basis=Basis.of(app, survey))
 
     def earlier_version(self, owner: Owner, survey: Survey, to: int | None) -> Update:
         """Choose the version of a `rollback`."""
@@ -181,28 +230,36 @@ class HostedApp:
 
         It first saves the present state in the current folder. With `force`, it continues if that fails.
         """
+        basis = Basis()
         if not (old := await self.lease.find_open()):
             await self._open_lease(terms)
         else:
-            await self.check_update(old, is_native=False)
-            await self.redraw(old, terms, terms.allowed() or old.allowed, force=force)
+            await self.check_update(old, await self.survey(old), is_native=False)
+            basis = await self.redraw(old, terms, terms.allowed() or old.allowed, force=force)
         await self.await_final_draw(at_once)
         # The backup may be of another application, or from another chain.
         version, chunks = backup.version_obeying(self._command_key())
-        return await self.install(version, chunks, backup.update.is_static, show_log, backup.state)
+        return await self.install(
+            version, chunks, backup.update.is_static, show_log, backup.state, basis=basis
+        )
 
     async def redraw(
         self, old: App, terms: Terms, allowed: list[Address], *, force: bool, flush: Flush | None = None
-    ) -> None:
-        """Save the present state as `restore` does, and draw empty hosts from `allowed`."""
+    ) -> Basis:
+        """Save the present state as `restore` does, and draw empty hosts from `allowed`.
+
+        Return the basis of their first version.
+        """
         if terms != Terms(miners=terms.miners):
             self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
         await self.lease.quote(old.price, allowed)
         saved = await self._save_latest(force, flush)
         # Blank hosts are those of a restore that was interrupted.
-        if not saved.is_blank or allowed != old.allowed:
+        resets = not saved.is_blank or allowed != old.allowed
+        if resets:
             await self.lease.reset(old, allowed)
         self.report("waiting for the new hosts, who begin when their draw is final")
+        return Basis(dismissed=old.lease if resets else None)
 
     async def top_up(self, amount: int) -> App:
         """Add wei to the escrow. The application may be anybody's."""
@@ -213,11 +270,7 @@ class HostedApp:
         owner = self.owner(await self.lease.read())
         survey = await owner.survey()
         saved = await owner.backup(survey)
-        if len(survey.answers) == 1:
-            self.report(
-                "warning: only one host answers: if the other two had continued without it, "
-                "their writes are missing"
-            )
+        self._warn_of_lone_host(survey)
         with writing(file):
             saved.save(file, self.key)
         return saved
@@ -228,7 +281,7 @@ class HostedApp:
         saved = await self._save_latest(force, flush) if is_open else None
         record = await self.lease.close()
         if saved:  # Visitors could still write until the transaction.
-            await self._save_first(True, saved)
+            await self._save_late_writes(record, saved, is_stopped=flush is not None)
         facts = self.access.facts
         last = record.closing_block + facts.number("close_blocks")
         blocks = last + 1 - (await self.access.head()).number
@@ -288,14 +341,21 @@ class HostedApp:
         show_log: ShowLog,
         state: Folder | None = None,
         *,
+        basis: Basis,
         is_native: bool = False,
     ) -> Installed:
-        """Upload a version, and wait until the hosts have confirmed it."""
+        """Upload a version, and wait until the hosts have confirmed it as the one after `basis`."""
         owner = self.owner(await self.lease.with_hosts())
         seconds = INSTALL_SECONDS + FINALITY_EPOCHS * self.access.facts.epoch_seconds
         try:
             confirmed = await owner.install(
-                version, chunks, is_static=is_static, seconds=seconds, state=state, is_native=is_native
+                version,
+                chunks,
+                is_static=is_static,
+                seconds=seconds,
+                state=state,
+                is_native=is_native,
+                basis=basis,
             )
         except StartFailed as log:
             show_log(str(log).encode())
@@ -337,24 +397,67 @@ class HostedApp:
 
     async def _save_latest(self, force: bool, flush: Flush | None) -> Survey:
         """Save a backup, and a second one if visitors have written during its download."""
-        saved = await self._save_first(force)
+        is_stopped = flush is not None
+        saved = await self._save_present(None, force=force, is_stopped=is_stopped)
         if flush:
             await flush()
-        return await self._save_first(force, saved) if saved.roots else saved
+        # A first attempt without any answer is repeated only for a service, whose flush has taken time.
+        if saved.roots or flush:
+            return await self._save_present(saved, force=force, is_stopped=is_stopped)
+        return saved
 
-    async def _save_first(self, force: bool, saved: Survey | None = None) -> Survey:
+    async def _save_present(self, saved: Survey | None, *, force: bool, is_stopped: bool) -> Survey:
         """Save a backup in the current folder before the state is destroyed, unless it is `saved`."""
-        owner = self.owner(await self.lease.read())
-        survey = await owner.survey()
-        if saved and (survey.roots == saved.roots or (force and survey.roots is None)):
-            return saved
-        if not survey.is_blank:
-            try:
-                self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
-            except (HostsFailed, HttpError, OperationError) as error:
-                if not force:
-                    raise OperationError(
-                        f"{error}; nothing has changed, and --force gives up the state"
-                    ) from None
-                self.report(f"warning: no backup: {error}")
+        owner = self.owner(app := await self.lease.read())
+        survey = await self.survey(app)
+        if survey.is_native and not is_stopped:
+            reason = f"{self.name} is a native service, which its hosts have told only now"
+            raise NotSaved(reason, "Repeat the command")
+        if not survey.is_known and survey.shown and (saved is None or saved.is_known):
+            self._warn_of_lone_host(survey)
+        if survey.is_blank or (saved and survey.shown and not await _is_newer(owner, survey, saved)):
+            return saved or survey
+        try:
+            self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
+        except _BACKUP_ERRORS as error:
+            if not force:
+                raise NotSaved(str(error), "With --force, the command gives up the state") from error
+            if saved is None or saved.shown:
+                self.report(f"warning: no {'later ' * bool(saved)}backup: {error}")
+            return saved or survey
         return survey
+
+    async def _save_late_writes(self, closed: App, saved: Survey, *, is_stopped: bool) -> None:
+        """Save what the hosts have confirmed between the last backup and the closing transaction."""
+        if saved.is_blank:
+            return
+        owner = self.owner(closed)
+        survey = await (owner.survey() if is_stopped else self.survey(closed))
+        problem = "" if survey.is_known or is_stopped or not saved.is_known else survey.problem
+        try:
+            if await _is_newer(owner, survey, saved):
+                self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
+        except _BACKUP_ERRORS as error:
+            problem = str(error)
+        if problem:
+            self.report(
+                f"warning: the backup may lack the writes of the last moments ({problem:.300}): for some "
+                f"days, `noria app backup {self.name} FILE.tar` can still save them"
+            )
+
+    def _warn_of_lone_host(self, survey: Survey) -> None:
+        if len(survey.answers) == 1:
+            self.report(
+                "warning: only one host answers: if the other two had continued without it, "
+                "their writes are missing"
+            )
+
+
+async def _is_newer(owner: Owner, survey: Survey, saved: Survey) -> bool:
+    """Return whether a survey shows data that a backup of `saved` lacks. A dropped host shows older data."""
+    if not (survey.shown and (latest := survey.latest)):
+        return False
+    before = saved.latest
+    if before and before.head.lease == latest.head.lease and latest.head.counter <= before.head.counter:
+        return False
+    return not await owner.has_same_content(survey, saved)

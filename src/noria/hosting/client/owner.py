@@ -8,10 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final, TypeVar
-
-import msgspec
 
 from noria.bindings.members import non_members
 from noria.hosting import messages
@@ -19,7 +16,8 @@ from noria.hosting.adapter.console import MARK
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import Command, Terminal, command_key, execute, rest_of_line
 from noria.hosting.client.lease import find_app
-from noria.hosting.heads import Certificate, InvalidCertificate, Roots
+from noria.hosting.client.surveys import Basis, Survey, pending_head
+from noria.hosting.heads import Certificate, InvalidCertificate
 from noria.hosting.hosts import Hosts
 from noria.hosting.http_messages import HttpRequest, HttpResponse
 from noria.hosting.hub.views import App
@@ -27,16 +25,19 @@ from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
+from noria.hosting.stops import ServerStop, content_id, stop_in
 from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Read, Settings, Update
 from noria.network.errors import TransportError
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
-from noria.work.files.manifest import Folder
+from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.units.ids import BlobId, blob_id
 
 ANSWER_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.5
+PATIENCE_SECONDS: Final = 30.0
+"""How long a decision waits for silent hosts. It outlasts a stalled connection, a restart and a takeover."""
 LOG_PAGES_MAX: Final = 50
 _SEALED: Final = re.compile(rb"\n%b.*\n" % re.escape(MARK))
 _FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
@@ -53,36 +54,6 @@ class HostsFailed(Error):
 
 class StartFailed(Error):
     """A version's start-up has failed on the hosts. The message is its untrusted log."""
-
-
-@dataclass(frozen=True, slots=True)
-class Survey:
-    """The hosts' answers, the faults of the others, and the newest confirmed head with its update."""
-
-    answers: dict[Address, Status]
-    faults: dict[Address, str]
-    confirmed: Certificate | None
-    update: Update | None
-
-    @property
-    def is_blank(self) -> bool:
-        """Whether no host can hold a version or a state."""
-        return not self.faults and self.update is None
-
-    @property
-    def is_native(self) -> bool:
-        """Whether the application is known to be a native service."""
-        return self.update is not None and self.update.is_native
-
-    @property
-    def roots(self) -> Roots | None:
-        """The folders of the newest confirmed head."""
-        return self.confirmed.head.roots if self.confirmed else None
-
-    @property
-    def problem(self) -> str:
-        """The distinct reasons why hosts gave no answer."""
-        return "; ".join(sorted(set(self.faults.values()))) or "it has no version yet"
 
 
 class Owner:
@@ -104,7 +75,27 @@ class Owner:
         answers, faults = await self.ask_all(messages.GetStatus(), Status)
         heads = [found for each in answers.values() if (found := self._checked(each.confirmed))]
         newest = max(heads, key=lambda each: each.head.counter, default=None)
-        return Survey(answers, faults, newest, self._signed(newest.head.roots.update) if newest else None)
+        shown = self._signed(newest.head.roots.update) if newest else None
+        pending = filter(None, map(pending_head, answers.values()))
+        updates = filter(None, (self._signed(each.head.roots.update) for each in pending))
+        is_updating = any(shown is None or each.number > shown.number for each in updates)
+        return Survey(answers, faults, newest, shown, is_updating)
+
+    async def stop_of(self, survey: Survey) -> ServerStop | None:
+        """Return the stop of a service's server at the survey's latest head, or raise `HostsFailed`."""
+        if not (survey.is_native and (latest := survey.latest)):
+            return None
+        return stop_in(latest.head, await self._state_of(survey))
+
+    async def has_same_content(self, one: Survey, other: Survey) -> bool:
+        """Return whether a backup of one survey makes that of the other needless."""
+        if one.roots == other.roots:
+            return True
+        if one.is_native and one.roots and other.roots:
+            with suppress(HostsFailed):
+                first = content_id(await self._state_of(one), one.roots.update)
+                return first == content_id(await self._state_of(other), other.roots.update)
+        return False
 
     def versions(self, survey: Survey) -> list[Update]:
         """Return the versions that hosts keep, newest first. Only the owner's signatures count."""
@@ -150,11 +141,12 @@ class Owner:
         seconds: float,
         state: Folder | None = None,
         is_native: bool = False,
+        basis: Basis | None = None,
     ) -> Certificate:
         """Make the hosts serve a version, unless they serve equal files. Return a head that shows it.
 
         It uploads the `chunks` that hosts lack, and tries for `seconds` besides that. An expelled host gets
-        nothing of a service.
+        nothing of a service. The version follows only its `basis`, by default the first that two hosts tell.
         """
         assert self._key
         deadline = time.monotonic() + seconds
@@ -162,32 +154,34 @@ class Owner:
         turn = 0
         while True:
             # A reorganisation can draw other hosts.
-            lease = self.app.lease
             self.app = await find_app(self._links.access, self.app.name)
-            order = order if self.app.lease == lease else None
             survey = await self.survey()
             problem = survey.problem
-            number = survey.update.number if survey.update else 0
-            if survey.confirmed and survey.update:
-                is_equal = not state and (await self.folder(survey.update.root)).entries == version.entries
-                # A lone host may be behind.
-                if (is_equal and len(survey.answers) > 1) or survey.update == order:
-                    return survey.confirmed
-            if order and number >= order.number:
+            if survey.confirmed and order and survey.shown == order:
+                return survey.confirmed
+            if survey.confirmed and not state and await self._serves(survey, version):
+                return survey.confirmed
+            if basis is None and survey.is_known:
+                basis = Basis.of(self.app, survey)
+            number = None
+            if basis and basis.dismissed == self.app.lease:
+                problem = "a reorganisation has brought the earlier hosts back"
+            elif basis and (number := basis.next_number(self.app, survey)) is None:
                 raise HostsFailed(
-                    f"another command has just installed version {number}: repeat yours if it should win"
+                    f"another command has changed the version of {self.app.name} since this one read it: "
+                    f"see `noria app status {self.app.name}`, and repeat yours if it should win"
                 )
             expelled = await non_members(self._links.access, self.app.hosts) if is_native else []
             if expelled and self.app.term.members[0] in expelled:
                 # It would fetch the version from the others, who still await its last copy.
                 problem = "the group has expelled the running host, and no other has taken over yet"
-            elif hosts := [host for host in survey.answers if host not in expelled]:
+            elif number and (hosts := [host for host in survey.answers if host not in expelled]):
                 folders = [version, state] if state else [version]
                 began = time.monotonic()
                 await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
                 deadline += 0 if order else time.monotonic() - began
                 order = Update(
-                    number + 1, version.id, state.id if state else None, is_static, is_native=is_native
+                    number, version.id, state.id if state else None, is_static, is_native=is_native
                 ).signed(self.app.lease, self._key)
                 try:
                     body = messages.Install(order.encode())
@@ -200,7 +194,7 @@ class Owner:
                     elif found:
                         if (now := self._signed(found.head.roots.update)) == order:
                             return found
-                        if now == survey.update:
+                        if (now.number if now else 0) < number:
                             raise StartFailed(answer.data[-4000:].decode(errors="replace"))
                 except _FAULTS as error:
                     problem = str(error) or "a host did not answer"
@@ -220,9 +214,8 @@ class Owner:
 
     async def backup(self, survey: Survey) -> Backup:
         """Download the files of the newest head that may be confirmed."""
-        if not (newest := survey.confirmed) or not survey.update:
+        if not (newest := survey.latest) or not survey.shown:
             raise HostsFailed(f"no host gives a backup of {self.app.name}: {survey.problem}")
-        newest = _signed_by_all(survey.answers, newest)
         version = await self.folder(newest.head.roots.version)
         state = await self.folder(newest.head.roots.state)
         return Backup(newest, version, state, await self._download([*{**state.chunks, **version.chunks}]))
@@ -280,6 +273,24 @@ class Owner:
         lines = Counter(filter(None, await asyncio.gather(*map(search, self.app.hosts))))
         return next((line for line, hosts in lines.items() if hosts > 1), None)
 
+    async def _serves(self, survey: Survey, version: Folder) -> bool:
+        """Return whether these files are known to be served. A stopped service needs an update to start."""
+        if not survey.update or (await self.folder(survey.update.root)).entries != version.entries:
+            return False
+        return await self.stop_of(survey) is None
+
+    async def _state_of(self, survey: Survey) -> Folder:
+        """Download the manifest of the latest state from the hosts that answered. They may be dismissed."""
+        assert survey.roots
+        root = BlobId(survey.roots.state)
+        problem = survey.problem
+        for host in survey.answers:
+            try:
+                return Folder.parse((await self.chunks_of(host, [root]))[root])
+            except (HostsFailed, InvalidFolder) as error:
+                problem = str(error)
+        raise HostsFailed(f"no host lists the files of {self.app.name}: {problem:.300}")
+
     async def _upload(self, host: Address, folders: Sequence[Folder], chunks: Mapping[BlobId, bytes]) -> None:
         """Send a host what it lacks. If that fails, it can still copy the chunks from the others."""
         with suppress(*_FAULTS):
@@ -327,21 +338,3 @@ class Owner:
         with suppress(InvalidVersion):
             return update if (update := Update.decode(data)).is_from(self.app.lease, self.app.owner) else None
         return None
-
-
-def _signed_by_all(answers: Mapping[Address, Status], confirmed: Certificate) -> Certificate:
-    """Return a later head that all answering members have signed or continued, or else `confirmed`.
-
-    The silent members may have confirmed that head, and released its response, without their knowledge.
-    """
-    members = [host for host in confirmed.head.members if host in answers]
-    signed = []
-    for host in members:
-        with suppress(msgspec.DecodeError, RecursionError):
-            found = msgspec.msgpack.decode(answers[host].pending, type=Certificate)
-            head = found.head
-            if head.lease == confirmed.head.lease and found.has(host) and found.has(head.members[0]):
-                signed.append(found)
-    first = min(signed, key=lambda each: each.head.counter, default=confirmed)
-    agree = sum(first.head.hash in (each.head.hash, each.head.parent) for each in signed)
-    return first if agree == len(members) and first.head.counter > confirmed.head.counter else confirmed

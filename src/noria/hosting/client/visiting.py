@@ -76,7 +76,7 @@ async def read_status(links: Links, app: App) -> AppStatus:
     return AppStatus(
         hosts=hosts,
         working=len(survey.answers.keys() & members),
-        version=survey.update.number if survey.update else None,
+        version=survey.shown.number if survey.shown else None,
         versions=[each.number for each in owner.versions(survey)],
         state_bytes=max((each.state_bytes for each in survey.answers.values()), default=None),
         is_native=survey.is_native,

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
-import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,8 +15,9 @@ from msgspec.structs import replace
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.hosted_app import Closing, Flush, HostedApp, Installed, ShowLog
-from noria.hosting.client.owner import HostsFailed, Owner
+from noria.hosting.client.hosted_app import Closing, HostedApp, Installed, ShowLog
+from noria.hosting.client.owner import Owner
+from noria.hosting.client.surveys import Basis, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.heads import SEATS
 from noria.hosting.hub import money
@@ -27,29 +26,26 @@ from noria.hosting.messages import GetLogs, Logs
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
-from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
-from noria.primitives.times import format_duration, format_time
 from noria.primitives.types import Address
 from noria.services.client.checking import request_status
 from noria.services.client.consent import Commands, check_seated, consenting
-from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.client.hosts import ServiceHosts
 from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.scripts import check_script
-from noria.services.client.set_aside import fetch_set_aside, list_set_aside
+from noria.services.client.set_aside import SetAsideSaver, fetch_set_aside, list_set_aside, save_here
 from noria.services.client.starting import ENDS_MAX, await_serving, judge_check
+from noria.services.client.stopping import Stopping, warn_of_age
 from noria.services.client.terms import check_terms, promise
-from noria.services.messages import Aside, Progress
+from noria.services.messages import Progress
 from noria.services.protocol import service_protocol
 from noria.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 
-STOP_SECONDS: Final = 600
-RENEWAL_SECONDS: Final = 30
 FAILURE_LINES: Final = 60
 LOSS: Final = (
     "If the running machine dies, you lose what was written since the last copy, normally up to a minute, "
@@ -86,13 +82,38 @@ async def open_hosted(access: RpcAccess, key: PrivateKey, name: str, report: Say
 
 
 async def is_service(owner: Owner) -> bool:
-    """Return whether the hosts show an open application to be a service. Only the owner's signature tells."""
-    return owner.app.state == State.OPEN and bool(owner.app.allowed) and (await owner.survey()).is_native
+    """Return whether a host shows an open application to be a service.
+
+    Silence also gives False, so this only serves descriptions. Commands that act use `by_kind`.
+    """
+    return _may_be_service(owner.app) and (await owner.survey()).is_native
 
 
 async def by_kind(hosted: HostedApp) -> HostedApp | HostedService:
-    """Return what drives an application of this account."""
-    return HostedService(hosted) if await is_service(hosted.owner(await hosted.lease.read())) else hosted
+    """Return what drives an application of this account. Raises `HostsFailed` if no host tells its kind."""
+    if not _may_be_service(app := await hosted.lease.read()):
+        return hosted
+    survey = await hosted.known_survey(app, needs_only_kind=True)
+    return HostedService(hosted) if survey.is_native else hosted
+
+
+async def close_any(hosted: HostedApp, *, force: bool = False) -> Closing:
+    """End an application of either kind, as ``noria app close`` does. `HostedApp.refund` follows.
+
+    With `force`, it also ends one whose hosts are all silent. For one that is closed already, it saves what
+    hosts have set aside meanwhile, because the first command may have failed after its transaction.
+    """
+    app = await hosted.lease.read()
+    if app.state != State.OPEN and app.allowed:
+        await SetAsideSaver(hosted, ServiceHosts(hosted.links, hosted.key, hosted.name), force=True).save()
+    elif force and app.allowed and not (await hosted.survey(app, needs_only_kind=True)).tells_kind:
+        return await hosted.close(force=True)
+    return await (await by_kind(hosted)).close(force=force)
+
+
+def _may_be_service(app: App) -> bool:
+    """Hosts refuse a native version unless the owner has named them."""
+    return app.state == State.OPEN and bool(app.allowed)
 
 
 class HostedService:
@@ -117,19 +138,16 @@ class HostedService:
     ) -> Serving:
         """Install a version, and wait until it serves. If it does not, the previous version returns."""
         previous = None
+        basis = Basis()
         if old := await self._lease.find_open():
-            survey = await self._hosted.check_update(old, is_native=True, replace_variables=replace_variables)
+            survey = await self._hosted.known_survey(old)
+            await self._hosted.check_update(old, survey, is_native=True, replace_variables=replace_variables)
             if not old.allowed:
                 raise BadArgument(
                     f"{self.name} was opened for any miner, and not for members: choose another name, or "
                     f"first run `noria app close {self.name}`"
                 )
-            if not survey.update and len(survey.faults) > 1:
-                raise HostsFailed(
-                    f"too few hosts answer to tell who may visit {self.name} ({survey.problem:.300}), so "
-                    f"nothing has changed. Try again, or if they are gone for good, run "
-                    f"`noria app restore {self.name} FILE --force` or `noria app close {self.name} --force`"
-                )
+            basis = Basis.of(old, survey)
             previous = await self._version(old, survey.update) if survey.update else None
         visitors = packed.visitors or (previous.settings.visitors if previous else packed.settings.visitors)
         if packed.gives_shell and visitors != "owner":
@@ -146,17 +164,17 @@ class HostedService:
         else:
             await self._open(terms, new.settings, packed.foreign)
         await self._hosted.await_final_draw(at_once)
-        return await self._replace(previous, new, show_log, check=packed.check)
+        return await self._replace(previous, new, basis, show_log, check=packed.check)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
         """Install an earlier version again, with the stricter of its visitors and the present ones."""
         owner = self._hosted.owner(app := await self._lease.read())
-        survey = await owner.survey()
+        survey = await self._hosted.known_survey(app)
         wanted = await self._version(app, self._hosted.earlier_version(owner, survey, to))
         assert survey.update
         present = await self._version(app, survey.update)
         await check_seated(self._hosts, app, wanted.settings, (), self._report)
-        return await self._replace(present, self._no_wider(wanted, present), show_log)
+        return await self._replace(present, self._no_wider(wanted, present), Basis.of(app, survey), show_log)
 
     async def restore(
         self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
@@ -164,30 +182,31 @@ class HostedService:
         """Replace the code and the data with a service's backup, on members that consent."""
         settings = ServiceSettings.of(backup.version, backup.chunks.__getitem__)
         version = _Version(backup.version, backup.chunks, settings)
+        basis = Basis()
         if old := await self._lease.find_open():
-            if update := (await self._hosted.check_update(old, is_native=True)).update:
-                version = self._no_wider(version, await self._version(old, update))
-            elif settings.visitors != "owner":
-                self._report(
-                    "warning: no host tells who may visit, so only you may: "
-                    "`noria deploy --visitors` changes that"
-                )
-                version = version.visited_by("owner")
+            survey = await (self._hosted.survey(old) if force else self._hosted.known_survey(old))
+            await self._hosted.check_update(old, survey, is_native=True)
+            if survey.update:
+                version = self._no_wider(version, await self._version(old, survey.update))
+            else:
+                version = self._private(version, "no two hosts tell who may visit")
             allowed = await consenting(self._hosts, settings, (), terms.allowed() or old.allowed, old.hosts)
             await self._lease.quote(old.price, allowed)
-            async with self._stopped(force) if update else nullcontext() as flush:
-                await self._hosted.redraw(old, terms, allowed, force=force, flush=flush)
+            basis, last = await self._redraw(old, survey, terms, allowed, force=force)
+            # The contract knows no versions, so nobody can refuse the new draw after another update.
+            if last not in (None, survey.update):
+                version = self._private(version, "another command has installed a version meanwhile")
         else:
             await self._open(terms, settings, ())
         await self._hosted.await_final_draw(at_once)
-        return await self._replace(None, version, show_log, backup.state)
+        return await self._replace(None, version, basis, show_log, backup.state)
 
     async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
         self._report("taking a fresh copy")
-        if problem := await self._copy(standing, 0):
-            await self._warn_of_age(standing, problem)
+        if problem := standing.copy_obstacle or await self._hosts.take_copy():
+            await warn_of_age(self._hosted, standing, problem)
         return await self._hosted.backup(file)
 
     async def backup_from(self, host: Address, file: Path) -> Backup:
@@ -200,12 +219,13 @@ class HostedService:
         saved = await fetch_set_aside(owner, host, newest, self._report)
         with writing(file):
             saved.save(file, self._hosted.key)
-        await self._save_here(owner, host, earlier)
+        await save_here(self._hosted, owner.app, host, earlier)
         return saved
 
     async def close(self, *, force: bool = False) -> Closing:
         """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
-        async with self._stopped(force) as flush:
+        stopping = Stopping(self._hosted, self._hosts, await self._lease.read(), force=force)
+        async with stopping.held() as flush:
             return await self._hosted.close(force=force, flush=flush)
 
     async def logs(self) -> list[tuple[int, bytes]]:
@@ -220,7 +240,7 @@ class HostedService:
     async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> Progress:
         """Do what `ServiceHosts.execute` describes, unless `check_script` refuses."""
         owner = self._hosted.owner(await self._lease.read())
-        if update := (await owner.survey()).update:
+        if update := (await self._hosted.known_survey(owner.app)).update:
             check_script(words, await owner.folder(update.root))
         return await self._hosts.execute(words, show, self._report)
 
@@ -246,10 +266,27 @@ class HostedService:
             self._report(f"the visitors stay limited to {visitors}: `noria deploy --visitors` changes that")
         return wanted.visited_by(visitors)
 
+    def _private(self, version: _Version, reason: str) -> _Version:
+        if version.settings.visitors != "owner":
+            self._report(f"warning: {reason}, so only you may visit: `noria deploy --visitors` changes that")
+        return version.visited_by("owner")
+
+    async def _redraw(
+        self, old: App, survey: Survey, terms: Terms, allowed: list[Address], *, force: bool
+    ) -> tuple[Basis, Update | None]:
+        """Save the data, and draw new hosts. Return their basis, and the old hosts' last known version."""
+        if survey.is_known and not survey.update:
+            return await self._hosted.redraw(old, terms, allowed, force=force), None
+        stopping = Stopping(self._hosted, self._hosts, old, force=force)
+        async with stopping.held() as flush:
+            basis = await self._hosted.redraw(old, terms, allowed, force=force, flush=flush)
+        return basis, stopping.update
+
     async def _replace(
         self,
         previous: _Version | None,
         new: _Version,
+        basis: Basis,
         show_log: ShowLog,
         state: Folder | None = None,
         check: str = "",
@@ -260,7 +297,7 @@ class HostedService:
             previous = None  # It has never served either.
         owner = self._hosted.owner(await self._lease.read())
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
-        installed = await self._install(new, show_log, state)
+        installed = await self._install(new, basis, show_log, state)
         failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
         if failure is None:
             hidden = await self._warn_of_hidden(new.folder)
@@ -282,14 +319,15 @@ class HostedService:
                 f"twice, or take the rest of the budget back with `noria app close {self.name}`{earlier}"
             )
         self._report(f"{reason}; returning to the previous code")
-        outcome = await self._return_to(self._no_wider(previous, new), check, show_log)
+        failed = Basis(installed.app.lease, installed.version)
+        outcome = await self._return_to(self._no_wider(previous, new), failed, check, show_log)
         raise OperationError(f"{reason}. {outcome}")
 
-    async def _return_to(self, previous: _Version, check: str, show_log: ShowLog) -> str:
+    async def _return_to(self, previous: _Version, failed: Basis, check: str, show_log: ShowLog) -> str:
         """Install the previous code after a failure, and say what serves then."""
         see = f"see `noria app status {self.name}`"
         try:
-            number = (await self._install(previous, show_log)).version
+            number = (await self._install(previous, failed, show_log)).version
         except Error as error:
             return f"It may still be installed, because the return has failed ({error}): {see}"
         if again := await await_serving(self._hosts, number, self._request, "", self._report):
@@ -315,9 +353,11 @@ class HostedService:
             )
         return hidden
 
-    async def _install(self, version: _Version, show_log: ShowLog, state: Folder | None = None) -> Installed:
+    async def _install(
+        self, version: _Version, basis: Basis, show_log: ShowLog, state: Folder | None = None
+    ) -> Installed:
         return await self._hosted.install(
-            version.folder, version.chunks, False, show_log, state, is_native=True
+            version.folder, version.chunks, False, show_log, state, basis=basis, is_native=True
         )
 
     async def _show_log(self, marks: Mapping[Address, Logs], show_log: ShowLog) -> None:
@@ -330,95 +370,3 @@ class HostedService:
         ]
         lines = lines_of(new) or lines_of(answers.values())
         show_log(b"".join(line for _, line in lines[-FAILURE_LINES:]))
-
-    # ------------------------------------------------------------ copies
-
-    async def _copy(self, standing: Standing, stop_seconds: int) -> str:
-        """Return why no fresh copy was taken, or nothing."""
-        if standing.leader is None or standing.running is None:
-            return standing.problem
-        if len(standing.answers) == 1:
-            return "only one host answers, and a copy needs two"
-        return await self._hosts.take_copy(standing.leader, stop_seconds)
-
-    @asynccontextmanager
-    async def _stopped(self, force: bool) -> AsyncIterator[Flush]:
-        """Stop the server for a block that ends its hosts' work. If the block fails, the server continues."""
-        saved_at: dict[Address, int] = {}
-
-        async def save_all_set_aside() -> None:
-            standing = await self._hosts.standing(with_former=True)
-            for host, status in standing.answers.items():
-                if status.left_at not in (0, saved_at.get(host)):
-                    await self._save_set_aside(standing.app, host, force)
-                    saved_at[host] = status.left_at
-
-        async def flush() -> None:
-            await self._stop(force)
-            await save_all_set_aside()
-
-        await save_all_set_aside()
-        self._report("stopping the server, and copying its data")
-        await self._stop(force)
-        renewing = asyncio.create_task(self._keep_stopped())
-        try:
-            try:
-                yield flush
-            finally:
-                await stop_tasks([renewing])
-        except Error:
-            await self._replace_stop(1)
-            raise
-
-    async def _keep_stopped(self) -> None:
-        """Renew the stop. A slow download outlasts one, and a host that takes over knows of none."""
-        while True:
-            await asyncio.sleep(RENEWAL_SECONDS)
-            with suppress(Error):
-                await self._replace_stop(STOP_SECONDS)
-
-    async def _replace_stop(self, seconds: int) -> None:
-        standing = await self._hosts.standing()
-        if standing.leader and standing.running:
-            await self._hosts.take_copy(standing.leader, seconds)
-
-    async def _stop(self, force: bool) -> None:
-        """Bring the running host's data into a copy, before the hosts delete it."""
-        standing = await self._hosts.standing()
-        if not (problem := await self._copy(standing, STOP_SECONDS)):
-            return
-        if not force:
-            raise OperationError(
-                f"no fresh copy: {problem:.500}. Nothing has changed, and --force gives up what was written "
-                f"since the last copy: first save that copy with `noria app backup {self.name} FILE.tar`"
-            )
-        await self._warn_of_age(standing, problem)
-
-    async def _save_set_aside(self, app: App, host: Address, force: bool) -> None:
-        try:
-            await self._save_here(self._hosted.owner(app), host, await list_set_aside(self._hosts, host))
-        except HostsFailed as error:
-            if not force:
-                raise OperationError(
-                    f"{error}; nothing has changed, and --force gives up that data"
-                ) from None
-            self._report(f"warning: {error}")
-
-    async def _save_here(self, owner: Owner, host: Address, folders: Sequence[Aside]) -> None:
-        for each in folders:
-            path = self._hosted.save_here(await fetch_set_aside(owner, host, each, self._report))
-            self._report(f"saved the data that {checksum_address(host)} had set aside in {path}")
-
-    async def _warn_of_age(self, standing: Standing, problem: str) -> None:
-        """Say how old the last copy is. Hosts also confirm heads without one, so a head gives a bound."""
-        if standing.running and (taken := standing.running.copied_at):
-            age = f"is {format_duration(time.time() - taken)} old"
-        elif confirmed := (await self._hosted.owner(standing.app).survey()).confirmed:
-            last = confirmed.head.time
-            age = (
-                f"is at least {format_duration(time.time() - last)} old, and normally from at most a minute "
-                f"before {format_time(last)}"
-            )
-        else:
-            age = "has an unknown age"
-        self._report(f"warning: no fresh copy ({problem:.500}). The last one {age}; later writes are missing")

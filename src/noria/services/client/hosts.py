@@ -11,10 +11,11 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from noria.bindings.access import ChainAccessError
 from noria.bindings.members import non_members
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.lease import find_app
-from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed
+from noria.hosting.client.lease import LeaseError, find_app
+from noria.hosting.client.owner import ANSWER_SECONDS, PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed
 from noria.hosting.hub.views import App
 from noria.hosting.links import HostNotReached, Links
 from noria.hosting.messages import MalformedAppMessage, caller_digest, decode
@@ -27,7 +28,7 @@ from noria.services.messages import ServiceStatus
 
 FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
 SILENCE_SECONDS: Final = 60.0
-"""How long a command or a copy waits for a host that has stopped answering."""
+"""How long a command waits for a host that has stopped answering."""
 COPY_SECONDS: Final = 660.0
 _T = TypeVar("_T")
 
@@ -58,6 +59,19 @@ class Standing:
         return (
             f"the running host gives no answer: {self.faults.get(self.leader or Address(b''), 'none leads')}"
         )
+
+    @property
+    def stopped_until(self) -> int:
+        """The Unix time at which the owner's stop ends, or 0. A dropped host may show an old one."""
+        members = [self.leader] if self.running else self.app.term.members
+        return max((each.stopped_until for host, each in self.answers.items() if host in members), default=0)
+
+    @property
+    def copy_obstacle(self) -> str:
+        """Why no copy can be confirmed now, or nothing."""
+        if self.running is None:
+            return self.problem
+        return "only one host answers, and a copy needs two" if len(self.answers) == 1 else ""
 
 
 def describe(fault: Exception) -> str:
@@ -107,17 +121,27 @@ class ServiceHosts:
         """Return the hosts that are no longer members."""
         return await non_members(self.access, app.hosts)
 
-    async def take_copy(self, leader: Address, stop_seconds: int) -> str:
-        """Have the leader confirm a copy that begins now. Return why it has not, or nothing."""
-        order = wire.TakeCopy(secrets.token_bytes(16), stop_seconds)
-        deadline = time.monotonic() + COPY_SECONDS
-        while time.monotonic() < deadline:
+    async def take_copy(self, stop_seconds: int = 0, session: bytes = b"") -> str:
+        """Have the leader obey a `TakeCopy`. Return why it has not, or nothing.
+
+        A lost answer does not tell whether the order has arrived. The host knows the order's id, so asking
+        again starts nothing twice. Each attempt reads the chain, because another host may have taken over.
+        """
+        order = wire.TakeCopy(secrets.token_bytes(16), stop_seconds, session)
+        began = heard = time.monotonic()
+        while time.monotonic() < began + COPY_SECONDS:
             try:
-                answer = await self.ask(leader, order, wire.Copied, CALL_SECONDS)
-            except FAULTS as error:
-                return describe(error)
+                if not (members := (await find_app(self.access, self.name)).term.members):
+                    return "no host leads"
+                answer = await self.ask(members[0], order, wire.Copied)
+            except (*FAULTS, ChainAccessError, LeaseError) as error:
+                if time.monotonic() > heard + PATIENCE_SECONDS:
+                    return describe(error)
+                await asyncio.sleep(PAUSE_SECONDS)
+                continue
             if answer.is_done or answer.problem:
                 return answer.problem
+            heard = time.monotonic()
             await asyncio.sleep(PAUSE_SECONDS / 10)
         return "the copy takes too long"
 

@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 from typing import Final
 
 import structlog
@@ -16,24 +17,29 @@ from noria.hosting.host.replica import RUN_ERRORS, Replica
 from noria.hosting.host.server import WRITE_SECONDS
 from noria.hosting.messages import MalformedAppMessage
 from noria.hosting.snapshots import Snapshot
+from noria.hosting.stops import with_stop
 from noria.network.errors import TransportError
 from noria.primitives.concurrency.background import loop_time, race, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
 from noria.services.host.allowance import Allowance
-from noria.services.host.decisions import Fit
+from noria.services.host.decisions import Fit, may_propose
+from noria.services.host.halt import Halt
 from noria.services.host.intervals import Intervals
 from noria.services.host.log import ServiceLog
 from noria.services.host.seat import Seat
 from noria.services.host.working import WorkingData
-from noria.services.jail.data import DataTooLarge
+from noria.services.jail.data import DataTooLarge, Scan
 from noria.services.messages import Copied, Prepare
+from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 
 SKIPPED_MAX: Final = 8
 TEXT_MAX: Final = 1_000
 DEPOSED: Final = "this host no longer leads"
 REPLACED: Final = "the service's data has been replaced"
+NOT_CONFIRMED: Final = "the other hosts have not confirmed it in time"
+UPDATED: Final = "another command has installed a version, which ends a stop"
 
 _log = structlog.get_logger(__name__)
 
@@ -51,6 +57,10 @@ class Copier:
         As in `ServiceStatus`.
     problem
         Why the last copy has failed, or what the present one waits for.
+    lacks_room
+        Whether this host's own disk was too full for the last copy.
+    halt
+        The owner's stop. Copies carry it from one head to the next.
     """
 
     def __init__(
@@ -65,6 +75,8 @@ class Copier:
         self.copied_at = 0
         self.skipped: tuple[str, ...] = ()
         self.problem = ""
+        self.lacks_room = False
+        self.halt = Halt(seat.replica)
         self._seat = seat
         self._replica = seat.replica
         self._data = data
@@ -75,6 +87,8 @@ class Copier:
         self._behind_since: float | None = None
         self._due = loop_time() + intervals.copy
         self._proposing = asyncio.Lock()
+        self._is_unanswered = False
+        """Whether the last snapshot may still wait in the leader's queue, which keeps their order."""
 
     @property
     def lasting_problem(self) -> str:
@@ -89,6 +103,7 @@ class Copier:
         self.copied_at = int(time.time())
         self.skipped = ()
         self.problem = ""
+        self.lacks_room = False
         self._behind_since = None
         self._due = loop_time() + self._intervals.copy
 
@@ -112,17 +127,40 @@ class Copier:
                     is_confirmed = await self._propose(self._replica.roots.state)
                 await asyncio.sleep(0 if is_confirmed else self._intervals.restart)
 
-    async def take(self) -> str:
-        """Confirm a copy that begins now. Return the problem, or nothing."""
+    async def stop(self, seconds: int) -> str:
+        """Confirm a last copy with a stop, while no jail is open. Return the problem, or nothing."""
+        problem = await self.take(seconds)
+        await self.halt.load()
+        return problem or ("" if self.halt.until else UPDATED)
+
+    async def release(self) -> str:
+        """End the stop without reading ``/data``, whose copies may fail. Return the problem, or nothing."""
+        async with self._data.lock:
+            await self.halt.load()
+            if not (self.halt.until or self._is_unanswered) and self._seat.is_settled:
+                return ""
+            problem = await self._restate(0)
+            await self.halt.load()
+            return problem
+
+    async def take(self, stop_seconds: int = 0, *, uses_reserve: bool = False) -> str:
+        """Confirm a copy that begins now. Return the problem, or nothing.
+
+        The copy keeps a stop that is in force, and `stop_seconds` begin or renew one. If it `uses_reserve`,
+        it may take from the disk space that hosting leaves to the node.
+        """
         async with self._data.lock:
             self._due = loop_time() + self._intervals.copy
             if self._data.origin is None:
-                return "" if self._seat.leads else DEPOSED
+                if not self._seat.leads:
+                    return DEPOSED
+                # No server has run here, as after a takeover during a stop, so the last copy is confirmed.
+                return await self._restate(await self._stop_time(stop_seconds)) if stop_seconds else ""
             began = int(time.time())
             before = self.problem
             self._behind_since = self._behind_since or loop_time()
             try:
-                await self._copy()
+                await self._copy(stop_seconds, uses_reserve=uses_reserve)
             except Exception as error:
                 is_named = isinstance(error, CopyFailed | DataTooLarge)
                 self.problem = (str(error) if is_named else repr(error))[:TEXT_MAX]
@@ -136,7 +174,7 @@ class Copier:
                 self._behind_since = None
             return self.problem
 
-    async def _copy(self) -> None:
+    async def _copy(self, stop_seconds: int, *, uses_reserve: bool) -> None:
         self._check()
         async with self._standstill():
             found = await self._data.scan()
@@ -144,21 +182,80 @@ class Copier:
         if skipped and skipped != self.skipped:
             self._log.remark(f"only plain files and folders are copied, and not: {', '.join(skipped)}")
         self.skipped = skipped
+        found = replace(found, state=await self._with_stop(found.state, await self._stop_time(stop_seconds)))
         state = found.state.id
         origin = self._data.origin
         # An earlier copy that is still under way could replace an equal state.
         if origin and origin.states == (state,) == (self._replica.roots.state,):
+            self.lacks_room = False
             return
-        if await asyncio.to_thread(lambda: self._replica.store.is_full):
+        self.lacks_room = await asyncio.to_thread(lambda: self._replica.store.is_full)
+        if self.lacks_room and not uses_reserve:
             raise CopyFailed("the running host's disk is too full")
         await self._data.save(found)
         del found
+        await self._data.note_proposed(state)
+        await self._publish(state, self._check)
+        await self._data.note_confirmed(state)
+
+    async def _stop_time(self, seconds: int) -> int:
+        """Return when the stop of the next copy ends, or 0 for none.
+
+        Each renewal is a new state, of which an owner of release 0.4.0 saves another backup. So a stop is
+        renewed only when less than half of the time is left.
+        """
+        await self.halt.load()
+        entry = self._replica.record.entry
+        now = max(int(time.time()), entry.head.time if entry else 0)
+        return now + seconds if seconds and self.halt.until < now + seconds // 2 else self.halt.until
+
+    async def _with_stop(self, state: Folder, until: int) -> Folder:
+        return await asyncio.to_thread(with_stop, state, self._replica.roots.update, until)
+
+    async def _restate(self, until: int) -> str:
+        """Confirm the confirmed files again, with a stop until this time. Return the problem, or nothing."""
+        data = self._data
+        replica = self._replica
         try:
             async with asyncio.timeout(self._intervals.copy_failure):
-                await race(self._confirm(state), self._keep_checking())
+                while self._seat.leads and not self._seat.is_settled:
+                    await asyncio.sleep(self._intervals.tick)
+            base = replica.roots.state
+            is_origin = data.fit in (Fit.CURRENT, Fit.OUTDATED)
+            state = await self._with_stop((await replica.content.load(replica.roots)).state, until)
+
+            def check() -> None:
+                if not self._seat.leads:
+                    raise CopyFailed(DEPOSED)
+                if replica.roots.state not in (base, state.id):
+                    raise CopyFailed("another copy has come first")
+
+            check()
+            await data.save(Scan(state, {}, []))
+            if is_origin:
+                await data.note_proposed(state.id)
+            await self._publish(state.id, check)
+            if is_origin:
+                await data.note_confirmed(state.id)
         except TimeoutError:
-            raise CopyFailed(self.problem or "the other hosts have not confirmed it in time") from None
-        await self._data.note_confirmed(state)
+            return NOT_CONFIRMED
+        except (CopyFailed, *RUN_ERRORS) as error:
+            return str(error)[:TEXT_MAX] or repr(error)
+        return ""
+
+    async def _publish(self, state: BlobId, check: Callable[[], None]) -> None:
+        """Make a stored state the confirmed one, or raise `CopyFailed`. `check` raises it to give up."""
+
+        async def keep_checking() -> None:
+            while True:
+                check()
+                await asyncio.sleep(self._intervals.tick)
+
+        try:
+            async with asyncio.timeout(self._intervals.copy_failure):
+                await race(self._confirm(state, check), keep_checking())
+        except TimeoutError as error:
+            raise CopyFailed(self.problem or NOT_CONFIRMED) from error
         self._replica.content.unpin(state)
 
     def _check(self) -> None:
@@ -167,32 +264,32 @@ class Copier:
         if self._seat.is_settled and self._data.fit is Fit.FOREIGN:
             raise CopyFailed(REPLACED)
 
-    async def _keep_checking(self) -> None:
-        while True:
-            self._check()
-            await asyncio.sleep(self._intervals.tick)
-
-    async def _confirm(self, state: Hash32) -> None:
-        """Propose once all members have the chunks. A member that signs late would be dropped."""
-        await self._data.note_proposed(state)
+    async def _confirm(self, state: Hash32, check: Callable[[], None]) -> None:
+        """Let the members fetch the chunks, and propose the state when `may_propose` allows it."""
+        began = loop_time()
+        failed_at = None
         while True:
             others = self._seat.others
-            if all(await asyncio.gather(*(self._prepare(host, state) for host in others))):
+            answers = await asyncio.gather(*(self._prepare(host, state) for host in others))
+            now = loop_time()
+            if failed_at is None and any(each.problem for each in answers):
+                failed_at = now
+            if may_propose(answers, now - began, now - (failed_at or now), self._intervals):
                 async with self._proposing:
-                    self._check()
+                    check()
                     is_ready = self._seat.is_settled and others == self._seat.others
                     if is_ready and await self._propose(state):
                         return
             await asyncio.sleep(self._intervals.check)
 
-    async def _prepare(self, host: Address, state: Hash32) -> bool:
+    async def _prepare(self, host: Address, state: Hash32) -> Copied:
         try:
             answer = await self._seat.ask(host, Prepare(state), Copied)
         except (TransportError, MalformedAppMessage) as error:
             answer = Copied(is_done=False, problem=str(error))
         if answer.problem:
             self.problem = f"the host 0x{host.hex()} has not taken it: {ascii(answer.problem)[:300]}"
-        return answer.is_done
+        return answer
 
     async def _propose(self, state: Hash32) -> bool:
         replica = self._replica
@@ -201,9 +298,11 @@ class Copier:
         full_at = self._allowance.proposal(now)
         snapshot = Snapshot(replica.record.term.hash, roots.state, state, full_at, roots.update)
         write = Write(int(now), secrets.token_bytes(16), snapshot.signed(self._seat.key))
+        self._is_unanswered = True
         try:
             async with asyncio.timeout(WRITE_SECONDS):
                 certificate = (await replica.write(write, None)).certificate
+                self._is_unanswered = certificate is None
                 if certificate is None or certificate.head.refusal:
                     return False
                 # The answer can come before the replica shows the head.

@@ -11,6 +11,8 @@ from msgspec import Meta, Struct
 
 from noria.hosting.heads import Roots, Word
 from noria.hosting.version import Update
+from noria.services.host.intervals import Intervals
+from noria.services.messages import Copied
 from noria.services.settings import Visitors
 
 PORTS_NAMED_MAX: Final = 8
@@ -104,6 +106,23 @@ def fit_of(origin: Origin, lease: bytes, roots: Roots, updates: Sequence[Update]
     if roots.state not in origin.states or is_replaced(origin, lease, updates):
         return Fit.FOREIGN
     return Fit.CURRENT if origin.update == roots.update else Fit.OUTDATED
+
+
+def may_propose(answers: Sequence[Copied], waited: float, failing: float, intervals: Intervals) -> bool:
+    """Return whether the leader proposes a copy, given the followers' answers to `Prepare`.
+
+    The copy has `waited` so many seconds, and the first follower reported a problem `failing` seconds ago.
+    A follower that then does not sign within a minute is dropped, so the leader normally waits for all. But
+    one that cannot take the copy, as with a full disk, would stop the server after `copy_failure`, although
+    its death would be harmless. The leader goes on without it early enough, if the other follower remains.
+    """
+    lacking = [each for each in answers if not each.is_done]
+    if not lacking:
+        return True
+    if len(lacking) == len(answers):
+        return False
+    has_failed = bool(lacking[0].problem) and failing >= intervals.standby_failure
+    return has_failed or waited >= intervals.copy_failure / 2
 
 
 def choose_port(wanted: int, ports: Sequence[int]) -> tuple[int, str]:

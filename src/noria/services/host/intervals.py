@@ -15,6 +15,8 @@ class Intervals:
         Between looks at the leader's promise, and between readings of a jail's CPU time and limits.
     copy, copy_failure, last_copy
         Between copies; how long they may fail before the server stops; how long a stopping node tries one.
+    standby_failure
+        How long a standby may fail to take a copy, before the leader proposes it all the same.
     grace
         From SIGTERM to SIGKILL.
     restart, restart_max
@@ -41,3 +43,4 @@ class Intervals:
     membership: float = 3
     opening: float = 20
     poll: float = 3
+    standby_failure: float = 15

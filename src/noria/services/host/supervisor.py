@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -25,9 +26,10 @@ from noria.primitives.concurrency.background import BackgroundTasks, loop_time, 
 from noria.services.host.allowance import Allowance
 from noria.services.host.commands import Commands
 from noria.services.host.consent import Consents
-from noria.services.host.copies import DEPOSED, TEXT_MAX, Copier, Fetcher
+from noria.services.host.copies import TEXT_MAX, Copier, Fetcher
 from noria.services.host.decisions import Action, Facts, Fit, Hold, holds_of
 from noria.services.host.intervals import Intervals
+from noria.services.host.leaders import Leaders
 from noria.services.host.log import ServiceLog
 from noria.services.host.process import KILLED
 from noria.services.host.readiness import Program, Readiness
@@ -35,12 +37,14 @@ from noria.services.host.run import Run
 from noria.services.host.seat import Seat
 from noria.services.host.working import WorkingData
 from noria.services.jail.server import ServerJail, StartJail
-from noria.services.messages import Copied, GetService, Phase, ServiceStatus, TakeCopy
+from noria.services.messages import RELEASE, Copied, GetService, Phase, ServiceStatus, TakeCopy
 from noria.work.units.receipts import Status
 
 COPIES_MAX: Final = 8
+SESSIONS_MAX: Final = 64
 REPAIR_BYTES: Final = 16 << 20
 NOT_LEADER: Final = "421 this host does not lead the service"
+DISK_FULL: Final = "its disk is too full for copies"
 _KNOWN_ERRORS: Final = (JailUnavailable, ChainAccessError, *RUN_ERRORS)
 
 _log = structlog.get_logger(__name__)
@@ -66,11 +70,12 @@ class Supervisor:
         self.copier = Copier(seat, self.data, self.allowance, self._standstill, log, intervals)
         self.fetcher = Fetcher(replica, intervals)
         self.commands = Commands(self._jail_for_command, self.copier.take, intervals)
+        self._leaders = Leaders(replica)
         self._allowance_lease = b""
         self._scratch = folder / "jail"
         self._consents = consents
         self._intervals = intervals
-        self._start_jail = start_jail or ServerJail.start
+        self._start_jail = start_jail
         self._run: Run | None = None
         self._starting = asyncio.Lock()
         self._problem = ""
@@ -82,9 +87,11 @@ class Supervisor:
         """Why ``/data`` has no copy, while a new version or a full disk allows no server without one."""
         self._repair_bytes = 0
         """The disk space of a jail whose ``/data`` has outgrown the usual one; normally 0."""
-        self._halted_until = 0.0
         self._haltings = 0
-        """How many of the owner's stops still wait for their copy."""
+        """How many of the owner's stops still wait for their copy. Afterwards, the signed head holds them."""
+        self._ordering = asyncio.Lock()
+        """Keeps the owner's stops and releases in the order of their arrival."""
+        self._released: deque[bytes] = deque(maxlen=SESSIONS_MAX)
         self._told = ""
         self._copies: dict[bytes, asyncio.Task[str]] = {}
         self._tasks = BackgroundTasks(f"service {replica.app.name}")
@@ -130,11 +137,12 @@ class Supervisor:
         phase, reason = self._phase()
         server = readiness.program.server if readiness.program else None
         left = self.data.left
+        is_full = phase == "standby" and self.replica.store.is_full
         return ServiceStatus(
             phase,
-            reason[:TEXT_MAX],
+            (reason or DISK_FULL * is_full)[:TEXT_MAX],
             version=readiness.number,
-            is_ready=readiness.is_ready and not self._problem,
+            is_ready=readiness.is_ready and not (self._problem or is_full),
             run=self._run.id if self._run and not self._run.is_closed else b"",
             port=server.port if server else 0,
             restarts=server.restarts if server else 0,
@@ -144,6 +152,11 @@ class Supervisor:
             skipped=self.copier.skipped if self.seat.leads else (),
             left_at=left.time if left else 0,
             awaits_answers=True,
+            replicates_stops=True,
+            stopped_until=self.copier.halt.until,
+            has_data=self.data.origin is not None,
+            term=self._leaders.term,
+            former_leaders=self._leaders.former,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:
@@ -155,7 +168,7 @@ class Supervisor:
                 if (oldest := next((key for key, task in self._copies.items() if task.done()), None)) is None:
                     raise Refusal("too many copies are under way: try again later")
                 del self._copies[oldest]
-            self._copies[order.id] = self._tasks.spawn(self._halt_and_copy(order.stop_seconds))
+            self._copies[order.id] = self._tasks.spawn(self._obey(order))
         task = self._copies[order.id]
         await asyncio.wait([task], timeout=self._intervals.poll)
         if not task.done():
@@ -195,38 +208,45 @@ class Supervisor:
             raise Refusal(f"503 the service has no jail now: {self._phase()[1]}")
         return self._run
 
-    async def _halt_and_copy(self, stop_seconds: int) -> str:
-        if not stop_seconds:
+    async def _obey(self, order: TakeCopy) -> str:
+        if not order.stop_seconds:
             return await self.copier.take()
+        if order.stop_seconds == RELEASE:
+            self._released.append(order.session)
+            async with self._ordering:
+                return await self.copier.release()
+        if order.session and order.session in self._released:
+            return "the command has ended its stop already"
+        return await self._halt_and_copy(order.stop_seconds)
+
+    async def _halt_and_copy(self, stop_seconds: int) -> str:
+        """Close the jail, and confirm a last copy with the stop. A failure keeps an earlier stop."""
         self._haltings += 1
-        problem = DEPOSED
         try:
-            async with asyncio.timeout(self._intervals.copy_failure):
-                while self._run is not None or self._starting.locked():
-                    await asyncio.sleep(self._intervals.tick)
-            problem = await self.copier.take()
+            async with self._ordering:
+                async with asyncio.timeout(self._intervals.copy_failure):
+                    while self._run is not None or self._starting.locked():
+                        await asyncio.sleep(self._intervals.tick)
+                return await self.copier.stop(stop_seconds)
         except TimeoutError:
-            problem = "the server has not stopped in time"
+            return "the server has not stopped in time"
         finally:
             self._haltings -= 1
-            # A failed renewal may shorten the stop that is in force, but does not end it.
-            until = loop_time() + stop_seconds
-            self._halted_until = min(self._halted_until, until) if problem else until
-        return problem
 
     def _is_halted(self) -> bool:
-        return self._haltings > 0 or loop_time() < self._halted_until
+        return self._haltings > 0 or self.copier.halt.until > 0
 
     # ------------------------------------------------------------ steps
 
     async def _step(self) -> None:
         readiness = self.readiness
+        await self._leaders.follow()
+        await self.copier.halt.load()
         self.holds()
         if self._run and not (self.seat.leads and readiness.is_current):
             await self._close_jail(is_gentle=self.seat.leads)
         if not readiness.is_current:
             await readiness.load()
-            self._halted_until = 0
             self._stuck = ""
         await readiness.review(leads=self.seat.leads, has_jail=self._run is not None)
         if self.seat.leads:
@@ -303,7 +323,9 @@ class Supervisor:
         async with self._starting:
             if not (self.readiness.is_current and self._may_run()) or self._is_halted():
                 return
-            jail = await self._start_jail(
+            if not self.copier.halt.is_current:
+                return
+            jail = await (self._start_jail or ServerJail.start)(
                 self._scratch,
                 self.data.path,
                 machine.view,
@@ -391,11 +413,11 @@ class Supervisor:
 
     async def _consider_stepping_down(self) -> None:
         """Nobody drops a leader whose notes and heads are fine, so one that cannot run must fall silent."""
-        if not (self.seat.leads and (self.readiness.refusal or self._problem)):
+        if not (self.seat.leads and (self.readiness.refusal or self._problem or self.copier.lacks_room)):
             self._failing_since = None
             return
         self._failing_since = self._failing_since or loop_time()
-        is_running = self._run is not None and not self._run.is_closed
+        is_running = self._run is not None and not self._run.is_closed and not self.copier.lacks_room
         if is_running or loop_time() < self._failing_since + self._intervals.step_down:
             return
         # The next look comes after half the wait.
@@ -407,10 +429,32 @@ class Supervisor:
             with suppress(TransportError, MalformedAppMessage):
                 status = await self.seat.ask(host, GetService(), ServiceStatus)
                 if status.is_ready and status.version >= self.readiness.number:
-                    await self._take_last_copy()
-                    self.log.remark("this host steps down, because another can run the service")
-                    self.replica.step_down()
+                    await self._step_down()
                     return
+
+    async def _step_down(self) -> None:
+        if not self.copier.lacks_room:
+            await self._take_last_copy()
+        elif not await self._hand_over_from_full_disk():
+            return
+        self.log.remark("this host steps down, because another can run the service")
+        self.replica.step_down()
+        # Until the promises have run out, the next step would start a server whose writes nobody copies.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._intervals.last_copy):
+                while self.replica.may_serve:
+                    await asyncio.sleep(self._intervals.tick)
+
+    async def _hand_over_from_full_disk(self) -> bool:
+        """Stop the server, and return whether two other members have all its data.
+
+        This host's server works, so a takeover must lose nothing. One copy fits into the node's reserve.
+        """
+        await self._close_jail(is_gentle=True)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._intervals.step_down):
+                return not await self.copier.take(uses_reserve=True) and len(self.seat.others) == SEATS - 1
+        return False
 
     async def _take_last_copy(self) -> None:
         async def while_heard() -> str:
