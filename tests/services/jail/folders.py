@@ -1,5 +1,7 @@
 """Versions and states in memory."""
 
+import os
+import stat
 from pathlib import Path
 
 from noria.hosting.state import state_of
@@ -36,3 +38,16 @@ class Store(dict):
 def content(folder: Path) -> dict[str, bytes | None]:
     """Return all files, and None for each folder."""
     return {str(p.relative_to(folder)): None if p.is_dir() else p.read_bytes() for p in folder.rglob("*")}
+
+
+def described(folder: Path) -> dict[str, tuple]:
+    """Return each path's mode, time, number of hard links, and content or target."""
+    found = {}
+    for path in (folder, *folder.rglob("*")):
+        status = path.lstat()
+        is_folder = stat.S_ISDIR(status.st_mode)
+        read = os.readlink if path.is_symlink() else Path.read_bytes
+        data = None if is_folder else read(path)
+        count = 1 if is_folder else status.st_nlink
+        found[str(path.relative_to(folder))] = stat.filemode(status.st_mode), status.st_mtime_ns, count, data
+    return found

@@ -14,9 +14,10 @@ from hypothesis import strategies as st
 from noria._core import MachineFailure
 from noria.hosting.state import removal
 from noria.hosting.version import CHUNK_BYTES
+from noria.services.attributes import has_changed, plain_entries
 from noria.services.jail import data as module
 from noria.services.jail.data import DataTooLarge, lay_out, remove_data, scan, sync_data
-from tests.services.jail.folders import EMPTY, Store, content
+from tests.services.jail.folders import EMPTY, Store, content, described
 
 pytestmark = [
     pytest.mark.usefixtures("no_flush"),
@@ -26,7 +27,8 @@ DATABASE = b"SQLite format 3\0"
 
 paths = st.lists(st.sampled_from(["a", "a-wal", "tmp", "é\n"]), min_size=1, max_size=3).map("/".join)
 contents = st.sampled_from([b"", b"x", DATABASE, b"z" * CHUNK_BYTES, b"z" * CHUNK_BYTES + b"x"])
-edits = st.lists(st.tuples(paths, st.sampled_from(["folder", "remove"]) | contents), max_size=6)
+shipments = st.lists(st.tuples(paths, st.sampled_from(["folder", "remove"]) | contents), max_size=6)
+edits = st.lists(st.tuples(paths, st.sampled_from(["folder", "remove", "link"]) | contents), max_size=6)
 
 
 @pytest.fixture
@@ -40,14 +42,19 @@ def edit(root: Path, changes) -> None:
     for name, change in changes:
         path = root / name
         for parent in path.parents:
-            if parent.is_file():
+            if parent.is_file() or parent.is_symlink():
                 parent.unlink()
         if path.is_dir():
             shutil.rmtree(path)
         path.unlink(missing_ok=True)
         if change != "remove":
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.mkdir() if change == "folder" else path.write_bytes(change)
+        if change == "folder":
+            path.mkdir()
+        elif change == "link":
+            path.symlink_to("nowhere")
+        elif change != "remove":
+            path.write_bytes(change)
 
 
 def version_after(store: Store, root: Path, changes):
@@ -60,7 +67,7 @@ def version_after(store: Store, root: Path, changes):
 
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
-@given(edits, st.lists(edits, min_size=1, max_size=3), edits)
+@given(shipments, st.lists(edits, min_size=1, max_size=3), shipments)
 def test_a_copy_restores_the_folder_and_scanning_a_layout_changes_nothing(shipped, rounds, next_shipped):
     store = Store()
     with tempfile.TemporaryDirectory(dir="/dev/shm") as name:
@@ -69,17 +76,20 @@ def test_a_copy_restores_the_folder_and_scanning_a_layout_changes_nothing(shippe
         state = EMPTY
         data = store.lay_out(version, state, root / "data")
         assert content(data) == content(root / "v1")
-        assert store.scan(data, version) == EMPTY
+        assert not has_changed(EMPTY, store.scan(data, version), store.__getitem__)
         for index, changes in enumerate(rounds):
             edit(data, changes)
             state = store.scan(data, version, state)
             copy = store.lay_out(version, state, root / str(index))
-            assert content(copy) == content(data)
+            assert described(copy) == described(data)
             assert store.scan(copy, version, state) == state
         # No version displaces a file of the state.
         other = version_after(store, root / "v2", next_shipped)
         after = store.scan(store.lay_out(other, state, root / "next"), other, state)
-        assert {entry for entry in state.entries if entry.size} <= set(after.entries)
+        assert {entry for entry in plain_entries(state) if entry.size} <= set(after.entries)
+        assert all(
+            (root / "next" / p.relative_to(data)).is_symlink() for p in data.rglob("*") if p.is_symlink()
+        )
         assert after.salt == EMPTY.salt
 
 
@@ -91,7 +101,7 @@ def test_the_state_has_only_the_differences(tmp_path):
     before = (data / "changed").stat()
     edit(data, [("changed", b"4"), ("sub/gone", "remove")])
     os.utime(data / "changed", ns=(before.st_atime_ns, before.st_mtime_ns))
-    found = {entry.path for entry in store.scan(data, version).entries}
+    found = {entry.path for entry in plain_entries(store.scan(data, version))}
     assert found == {"app/changed", "app/sub/", removal("app/sub/gone")}
 
 
@@ -117,18 +127,18 @@ def test_a_database_never_meets_the_journal_of_another(tmp_path, ending):
     assert content(store.lay_out(first, store.scan(data, second), tmp_path / "4")) == content(data)
 
 
-def test_links_and_special_files_are_named_but_not_read(tmp_path):
+def test_special_files_are_named_and_neither_they_nor_links_are_read(tmp_path):
     (outside := tmp_path / "outside").mkdir()
     (outside / "key").write_bytes(b"private")
     (data := tmp_path / "data").mkdir()
     (data / "file").symlink_to(outside / "key")
     (data / "folder\x1b").symlink_to(outside)
-    os.mkfifo(data / "fifo")
+    os.mkfifo(data / "fifo\x1b")
     with chdir(data), socket.socket(socket.AF_UNIX) as listener:
         listener.bind("socket")
     found = scan(data, Store().version({}), EMPTY)
-    assert (found.state, found.chunks) == (EMPTY, {})
-    assert found.skipped == ["fifo", "file", "folder\\x1b", "socket"]
+    assert plain_entries(found.state) == []
+    assert found.skipped == ["fifo\\x1b (a pipe)", "socket (a socket)"]
     remove_data(data)
     assert content(tmp_path) == {"outside": None, "outside/key": b"private"}
 
@@ -148,7 +158,7 @@ def test_the_deepest_path_is_copied_and_a_deeper_one_is_refused(tmp_path):
     try:
         dig(store.lay_out(version, EMPTY, tmp_path / "1"), 2045)
         state = store.scan(tmp_path / "1", version)
-        assert [len(entry.path) for entry in state.entries] == [4096]
+        assert [len(entry.path) for entry in plain_entries(state)] == [4096]
         assert store.scan(store.lay_out(version, state, tmp_path / "2"), version) == state
         (tmp_path / "1/e").mkdir()
         (tmp_path / "1/d").rename(tmp_path / "1/e/d")
@@ -192,6 +202,7 @@ def test_a_failed_layout_leaves_nothing_and_none_replaces_a_folder(tmp_path):
 
 WITHOUT_PERMISSIONS = """
 import os, pathlib, tempfile
+from noria.services.attributes import plain_entries
 from noria.services.jail.data import remove_data
 from tests.services.jail.folders import EMPTY, Store
 if os.geteuid() == 0:
@@ -201,9 +212,13 @@ with tempfile.TemporaryDirectory(dir="/tmp") as root:
     version = store.version({"sub/file": b"old"})
     data = store.lay_out(version, EMPTY, pathlib.Path(root, "data"))
     (data / "sub/file").write_bytes(b"new")
+    (data / "sub/link").symlink_to("file")
     for path in (data / "sub/file", data / "sub", data):
         path.chmod(0)
-    [entry] = store.scan(data, version).entries
+    [entry] = plain_entries(state := store.scan(data, version))
+    remove_data(data)
+    store.lay_out(version, state, data)
+    assert (data / "sub/link").is_symlink() and store.scan(data, version, state) == state
     print(store[entry.chunks[0]], (data / "sub/file").stat().st_mode & 0o777)
     remove_data(data)
     print(os.listdir(root))

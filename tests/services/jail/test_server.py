@@ -11,6 +11,7 @@ import pytest
 from noria._core import MachineFailure
 from noria.native.jail.exchange import LimitReached
 from noria.native.programs import add_programs
+from noria.services.attributes import links_of, plain_entries, read_attributes
 from noria.services.jail.data import scan
 from tests.services.jail.folders import EMPTY, Store, content
 
@@ -231,4 +232,6 @@ async def test_links_return_no_file_of_the_host(service, tmp_path):
         f"ln -s {secret} a; ln -s ../secret b; ln -s .. c; ! ln /noria/passwd d && ! cat a b"
     )
     found = scan(service.data, Store().version({}), EMPTY)
-    assert (found.state, found.chunks, found.skipped) == (EMPTY, {}, ["a", "b", "c"])
+    assert plain_entries(found.state) == []
+    links = links_of(read_attributes(found.state, found.chunks.__getitem__))
+    assert links == {"a": str(secret), "b": "../secret", "c": ".."}

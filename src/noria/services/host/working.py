@@ -16,6 +16,7 @@ from noria.hosting.hub.money import HOUR
 from noria.hosting.messages import decode, encode
 from noria.hosting.version import CHUNK_BYTES, Update
 from noria.primitives.types import Hash32
+from noria.services.attributes import has_changed
 from noria.services.host.decisions import Fit, Origin, fit_of, is_replaced
 from noria.services.host.log import ServiceLog
 from noria.services.jail.data import DataTooLarge, Scan, lay_out, remove_data, scan, sync_data
@@ -24,6 +25,7 @@ from noria.work.units.ids import BlobId
 
 ORIGIN: Final = "service-origin"
 LEFT: Final = "service-left"
+NAMED_MAX: Final = 8
 PENDING_MAX: Final = 4
 OVERSIZED_MAX: Final = 3
 """Each such folder can be as large as a jail's disk."""
@@ -75,7 +77,11 @@ class WorkingData:
         position = await replica.content.load(roots)
         await self._remove()
         self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        await _to_its_end(lambda: lay_out(position.version, position.state, self._store.read, self.path))
+        left_out = await _to_its_end(
+            lambda: lay_out(position.version, position.state, self._store.read, self.path)
+        )
+        if left_out:
+            self._log.remark(f"/data begins without {', '.join(left_out[:NAMED_MAX])}")
         await self._record(origin)
 
     async def scan(self) -> Scan:
@@ -123,7 +129,7 @@ class WorkingData:
             known = [replica.roots.state]
             if not is_replaced(origin, replica.app.lease, replica.versions):
                 known.append(origin.states[0])
-            if found.state.id not in known:
+            if await asyncio.to_thread(self._has_news, found, origin, known):
                 await self.save(found)
                 left = Left(origin.update, found.state.id, int(time.time()), self._earlier())
                 await self._keep(origin, left)
@@ -141,6 +147,17 @@ class WorkingData:
             for moved_at in self._oversized_times():
                 if time.time() >= moved_at + KEEP_SECONDS:
                     await self._remove_oversized(moved_at)
+
+    def _has_news(self, found: Scan, origin: Origin, known: list[Hash32]) -> bool:
+        """Return whether a scan has anything that the `known` states lack. It blocks."""
+        if found.state.id in known:
+            return False
+        if origin.states[0] not in known:
+            return True
+        before = self._store.folder(BlobId(origin.states[0]))
+        return has_changed(
+            before, found.state, lambda chunk: found.chunks.get(chunk) or self._store.read(chunk)
+        )
 
     async def _move_oversized(self, error: DataTooLarge) -> None:
         """Keep a folder that the store cannot take. Its new name is the Unix time."""

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import ctypes
 import os
+import posixpath
 import stat
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from noria._core import MachineFailure
 from noria.hosting.state import STATE_BYTES_MAX, removal, state_of
@@ -17,18 +21,34 @@ from noria.hosting.version import CHUNK_BYTES, FILES, Read
 from noria.native.jail.process import hand_over, remove_folder
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.errors import Error
-from noria.services.jail.walk import Found, walk
-from noria.work.files.manifest import FILES_MAX, MANIFEST_BYTES_MAX, Entry, Folder, InvalidFolder
-from noria.work.files.paths import PATH_BYTES_MAX, SHOWN_CHARACTERS_MAX
+from noria.services.attributes import (
+    NAMES_MAX,
+    ROOT,
+    ROOT_MODE,
+    SET_ID,
+    Attributes,
+    InvalidAttributes,
+    attribute_files,
+    digest_of,
+    file_mode,
+    folder_mode,
+    links_of,
+    listings,
+    plain_entries,
+    read_attributes,
+)
+from noria.services.jail.walk import Found, printable, walk
+from noria.services.jail.writer import DataWriter
+from noria.work.files.manifest import MANIFEST_BYTES_MAX, Entry, Folder, InvalidFolder
+from noria.work.files.paths import PATH_BYTES_MAX
 from noria.work.units.ids import BlobId, blob_id
 
-NAMES_MAX: Final = 4 * FILES_MAX
-"""As many files and folders as a version and a state hold together."""
 ALL_PATHS_BYTES_MAX: Final = 8 * MANIFEST_BYTES_MAX
 JOURNALS: Final = ("-wal", "-journal")
 """What SQLite appends to the name of a database. Such a file damages every other database."""
 _DATABASE: Final = b"SQLite format 3\0"
-_PROGRAMS: Final = (b"#!", b"\x7fELF")
+_OWN_EXTENDED: Final = ("user.", "system.posix_acl")
+"""The extended attributes that a server can set. Others, such as SELinux's, belong to the machine."""
 
 
 class DataTooLarge(Error):
@@ -51,7 +71,7 @@ class Scan:
     chunks
         Those of the state that neither the version nor the previous state has.
     skipped
-        The printable paths of links, sockets and the like, which are not copied.
+        What is not copied, such as sockets, in printable words.
     """
 
     state: Folder
@@ -59,25 +79,34 @@ class Scan:
     skipped: list[str]
 
 
-def lay_out(version: Folder, state: Folder, read: Read, data: Path) -> None:
+def lay_out(version: Folder, state: Folder, read: Read, data: Path) -> list[str]:
     """Create `data`, at once or not at all, or raise `MachineFailure`. It survives a power loss.
 
-    Manifests know no permissions, so scripts and programs are executable and nothing else is.
+    Return what it has left out, in printable words. A path without attributes gets the present time, and
+    of such files only scripts and programs are executable.
     """
+    left_out = []
+    try:
+        attributes = read_attributes(state, read)
+    except InvalidAttributes as error:
+        attributes = {}
+        left_out.append(f"all links, times and modes, because {error}")
     with _failing(f"create {data}"):
         if os.path.lexists(data):
             raise FileExistsError("it exists")
         partial = _partial(data)
         remove_folder(partial)
-        partial.mkdir(0o700, parents=True)
+        partial.mkdir(ROOT_MODE, parents=True)
         try:
-            _write(_visible(version, state, read), read, partial)
             hand_over(partial)
+            with closing(DataWriter(partial, attributes, read)) as writer:
+                left_out += writer.write(_visible(version, state, links_of(attributes), read))
             sync_data(partial)
             partial.rename(data)
         finally:
             remove_folder(partial)
         sync_folder(data.parent)
+    return left_out
 
 
 def scan(data: Path, version: Folder, previous: Folder) -> Scan:
@@ -106,17 +135,25 @@ def scan(data: Path, version: Folder, previous: Folder) -> Scan:
             if not copied.isdisjoint(family):
                 copied.update(family)
     existing = present.keys() | reader.folders
-    entries = {entry.path: entry for entry in previous.entries if not entry.path.startswith(FILES)}
+    entries = {entry.path: entry for entry in plain_entries(previous) if not entry.path.startswith(FILES)}
     for path in existing:
         entries.pop(removal(path), None)
     for mark in map(removal, shipped.keys() - existing):
         entries[mark] = Entry(mark, 0, ())
+    plain = [*entries.values(), *(present[path] for path in copied)]
+    skipped = sorted(reader.skipped)
     try:
-        state = state_of([*entries.values(), *(present[path] for path in copied)], previous.salt)
-    except InvalidFolder as error:
-        raise DataTooLarge(str(error)) from None
+        files = attribute_files(reader.attributes(), plain)
+        state = state_of([*plain, *map(reader.add_file, files, files.values())], previous.salt)
+    except (InvalidAttributes, InvalidFolder):
+        # The contents matter most, and release 0.4.0 let them fill a state.
+        skipped.insert(0, "all links, times and modes (the state has no room for them)")
+        try:
+            state = state_of(plain, previous.salt)
+        except InvalidFolder as error:
+            raise DataTooLarge(str(error)) from error
     chunks = {chunk: content for chunk, content in reader.chunks.items() if chunk in state.chunks}
-    return Scan(state, chunks, sorted(reader.skipped))
+    return Scan(state, chunks, skipped)
 
 
 def sync_data(data: Path) -> None:
@@ -149,51 +186,117 @@ class _Reader:
         self.folders: set[str] = set()
         self.chunks: dict[BlobId, bytes] = {}
         self.skipped: list[str] = []
+        self._attributes: dict[str, Attributes] = {}
+        self._hard_links = defaultdict[tuple[int, int], list[str]](list)
         self._known = version.chunks.keys() | previous.chunks.keys()
         self._bytes_left = STATE_BYTES_MAX + version.size
         self._new_bytes_left = STATE_BYTES_MAX
+        self._path_bytes = 0
 
     def read(self, data: Path) -> None:
-        path_bytes = 0
+        self._add_folder(ROOT, data.lstat())
         with closing(walk(data, NAMES_MAX + 1)) as everything:
             for count, found in enumerate(everything, 1):
-                path_bytes += len(found.path)
+                self._path_bytes += len(found.path)
                 if count > NAMES_MAX:
                     raise DataTooLarge(f"it has more than {NAMES_MAX:,} files and folders")
-                if path_bytes > ALL_PATHS_BYTES_MAX:
+                if self._path_bytes > ALL_PATHS_BYTES_MAX:
                     raise DataTooLarge("its names are too long in all")
                 self._add(found)
 
+    def attributes(self) -> dict[str, Attributes]:
+        """Return those of all paths, after `read`."""
+        attributes = dict(self._attributes)
+        for folder, content in listings(attributes).items():
+            attributes[folder] = replace(attributes[folder], content=content)
+        for first, *others in map(sorted, self._hard_links.values()):
+            if others:
+                attributes |= {path: replace(attributes[path], target=first) for path in (first, *others)}
+        return attributes
+
+    def add_file(self, path: str, content: bytes) -> Entry:
+        """Return the entry of a file that is not in the folder."""
+        pieces = [content[at : at + CHUNK_BYTES] for at in range(0, len(content), CHUNK_BYTES)]
+        chunks = tuple(map(blob_id, pieces))
+        self.chunks |= {
+            chunk: piece for chunk, piece in zip(chunks, pieces, strict=True) if chunk not in self._known
+        }
+        return Entry(path, len(content), chunks)
+
     def _add(self, found: Found) -> None:
-        is_folder = stat.S_ISDIR(found.status.st_mode)
-        if not (is_folder or stat.S_ISREG(found.status.st_mode)):
-            self.skipped.append(_shown(found.path))
+        mode = found.status.st_mode
+        name = os.fsencode(FILES + found.path)
+        if stat.S_ISLNK(mode):
+            self._add_link(name, found)
+            return
+        if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
+            kind = "a socket" if stat.S_ISSOCK(mode) else "a pipe" if stat.S_ISFIFO(mode) else "a device"
+            self._skip(found, kind)
             return
         try:
-            name = os.fsencode(FILES + found.path)
             path = name.decode()
-        except UnicodeError:
-            raise DataTooLarge(f"the name '{_shown(found.path)}' is not UTF-8") from None
+        except UnicodeError as error:
+            raise DataTooLarge(f"the name '{printable(found.path)}' is not UTF-8") from error
         if len(name) > PATH_BYTES_MAX:
-            raise DataTooLarge(f"the name '{_shown(found.path)}' has too many bytes")
+            raise DataTooLarge(f"the name '{printable(found.path)}' has too many bytes")
+        with suppress(OSError):  # Not every file system has them.
+            if any(each.startswith(_OWN_EXTENDED) for each in found.extended_attributes()):
+                self._skip(found, "its extended attributes")
         self.entries.pop(path.removesuffix("/").rpartition("/")[0] + "/", None)
-        if is_folder:
+        if stat.S_ISDIR(mode):
             self.folders.add(path)
-        self.entries[path] = Entry(path, 0, ()) if is_folder else self._hash(path, found)
+            self.entries[path] = Entry(path, 0, ())
+            self._add_folder(_relative(path), found.status)
+        else:
+            self._add_regular(path, found)
 
-    def _hash(self, path: str, found: Found) -> Entry:
+    def _add_folder(self, path: str, status: os.stat_result) -> None:
+        mode = folder_mode(path, stat.S_IMODE(status.st_mode))
+        is_usual = mode == folder_mode(path, None)
+        self._attributes[path] = Attributes("folder", None if is_usual else mode, status.st_mtime_ns)
+
+    def _add_link(self, name: bytes, found: Found) -> None:
+        if len(name) > PATH_BYTES_MAX:
+            self._skip(found, "a link whose path is too long")
+            return
+        target = found.target()
+        self._path_bytes += len(target)
+        path, text = (each.decode(errors="surrogateescape") for each in (name, target))
+        self._attributes[_relative(path)] = Attributes("link", None, found.status.st_mtime_ns, target=text)
+
+    def _add_regular(self, path: str, found: Found) -> None:
+        status = found.status
+        entry, start = self._hash(path, found)
+        self.entries[path] = entry
+        if status.st_mode & SET_ID:
+            self._skip(found, "its setuid or setgid bit")
+        if status.st_nlink > 1:
+            self._hard_links[status.st_dev, status.st_ino].append(_relative(path))
+        mode = stat.S_IMODE(status.st_mode) & ~SET_ID
+        unusual = None if mode == file_mode(start) else mode
+        self._attributes[_relative(path)] = Attributes(
+            "file", unusual, status.st_mtime_ns, digest_of(entry.chunks)
+        )
+
+    def _skip(self, found: Found, what: str) -> None:
+        self.skipped.append(f"{printable(found.path)} ({what})")
+
+    def _hash(self, path: str, found: Found) -> tuple[Entry, bytes]:
+        """Return a file's entry, and its first chunk."""
         size = found.status.st_size
         self._bytes_left -= size
         too_large = f"it has more than {STATE_BYTES_MAX >> 20} MiB of changed files"
         if self._bytes_left < 0:
             raise DataTooLarge(too_large)
         chunks = []
+        start = b""
         with found.open() as file:
             for at in range(0, size, CHUNK_BYTES):
                 length = min(CHUNK_BYTES, size - at)
                 content = file.read(length)
                 if len(content) != length:
-                    raise OSError(f"'{_shown(found.path)}' has shrunk meanwhile")
+                    raise OSError(f"'{printable(found.path)}' has shrunk meanwhile")
+                start = start or content
                 chunk = blob_id(content)
                 chunks.append(chunk)
                 if chunk not in self._known and chunk not in self.chunks:
@@ -201,15 +304,16 @@ class _Reader:
                     self._new_bytes_left -= length
                     if self._new_bytes_left < 0:
                         raise DataTooLarge(too_large)
-        return Entry(path, size, tuple(chunks))
+        return Entry(path, size, tuple(chunks)), start
 
 
-def _visible(version: Folder, state: Folder, read: Read) -> list[Entry]:
+def _visible(version: Folder, state: Folder, links: Iterable[str], read: Read) -> list[Entry]:
     """Return the state's entries, and those of the version that it neither removes nor clashes with."""
     own = {entry.path: entry for entry in state.entries}
     entries = list(filter(_is_in_data, state.entries))
-    files = {entry.path for entry in entries if not entry.path.endswith("/")}
-    folders = {folder for entry in entries for folder in _folders(entry.path)}
+    taken = [*(entry.path for entry in entries), *(FILES + path for path in links)]
+    files = {path for path in taken if not path.endswith("/")}
+    folders = {folder for parent in set(map(posixpath.dirname, taken)) for folder in _folders(parent + "/")}
 
     def is_foreign_journal(path: str) -> bool:
         databases = [own.get(path.removesuffix(ending)) for ending in JOURNALS if path.endswith(ending)]
@@ -217,43 +321,14 @@ def _visible(version: Folder, state: Folder, read: Read) -> list[Entry]:
 
     for entry in filter(_is_in_data, version.entries):
         path = entry.path
-        is_replaced = path in own or path in folders or not files.isdisjoint(_folders(path))
+        is_replaced = path in own or path in files or path in folders or not files.isdisjoint(_folders(path))
         if not (is_replaced or removal(path) in own or is_foreign_journal(path)):
             entries.append(entry)
     return entries
 
 
-def _write(entries: list[Entry], read: Read, data: Path) -> None:
-    with ExitStack() as stack:
-        # Only a relative path is short enough for the longest name.
-        root = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
-        stack.callback(os.close, root)
-        made = set[str]()
-        for entry in entries:
-            path = entry.path.removeprefix(FILES)
-            for folder in _folders(path):
-                if folder not in made:
-                    made.add(folder)
-                    os.mkdir(folder.encode(), 0o755, dir_fd=root)
-                    descriptor = os.open(folder.encode(), os.O_RDONLY, dir_fd=root)
-                    try:
-                        hand_over(descriptor)
-                    finally:
-                        os.close(descriptor)
-            if not path.endswith("/"):
-                flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-                _fill(os.open(path.encode(), flags, 0o644, dir_fd=root), entry, read)
-
-
-def _fill(descriptor: int, entry: Entry, read: Read) -> None:
-    with open(descriptor, "wb") as file:
-        hand_over(descriptor)
-        for index, content in enumerate(map(read, entry.chunks)):
-            if index == 0 and content.startswith(_PROGRAMS):
-                os.fchmod(descriptor, 0o755)
-            file.write(content)
-        if file.tell() != entry.size:
-            raise OSError(f"the chunks of '{_shown(entry.path)}' do not have its size")
+def _relative(path: str) -> str:
+    return path.removeprefix(FILES).removesuffix("/")
 
 
 def _folders(path: str) -> Iterator[str]:
@@ -269,11 +344,6 @@ def _is_in_data(entry: Entry) -> bool:
 
 def _partial(data: Path) -> Path:
     return data.with_name(f"{data.name}.partial")
-
-
-def _shown(path: str) -> str:
-    shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in path[:SHOWN_CHARACTERS_MAX])
-    return shown + "..." * (len(path) > SHOWN_CHARACTERS_MAX)
 
 
 @contextmanager

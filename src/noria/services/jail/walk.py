@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from noria.primitives.system.storage import O_PATH
+from noria.work.files.paths import SHOWN_CHARACTERS_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,15 @@ class Found:
             return open(os.open(path, flags), "rb")
         finally:
             os.chmod(path, stat.S_IMODE(self.status.st_mode))
+
+    def target(self) -> bytes:
+        """Return what a symbolic link points to."""
+        return os.readlink(b"", dir_fd=self.handle)
+
+    def extended_attributes(self) -> list[str]:
+        """Return their names, for a regular file or a folder."""
+        names: list[str] = os.listxattr(f"/proc/self/fd/{self.handle}")  # type: ignore[attr-defined, unused-ignore]
+        return names
 
 
 def walk(root: Path, names_max: int) -> Generator[Found]:
@@ -70,6 +80,12 @@ def walk(root: Path, names_max: int) -> Generator[Found]:
                     current = _replace(current, os.dup(handle))
     finally:
         os.close(current)
+
+
+def printable(path: str) -> str:
+    """Return a hostile path in a form that is short and safe to show."""
+    shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in path[:SHOWN_CHARACTERS_MAX])
+    return shown + "..." * (len(path) > SHOWN_CHARACTERS_MAX)
 
 
 def _replace(old: int, new: int) -> int:
