@@ -18,6 +18,7 @@ from tests.cli.command import file_with, noria
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.fixtures import require_released
+from tests.native.jails import require_jail
 from tests.node.networks import assert_no_offences, assert_same_final_history, call, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -144,3 +145,17 @@ def test_the_third_network_keeps_its_application_and_retires_a_founder(
         assert_no_offences(network)
         stop_nodes(network, network.nodes)
         assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)
+
+
+def test_the_service_of_the_fourth_network_answers_with_its_three_visits(tmp_path: Path) -> None:
+    with tarfile.open(require_released("state-4.tar.gz")) as archive:
+        archive.extractall(tmp_path, filter="tar")
+    require_jail()
+    python_runtime()
+    network = on_free_ports(tmp_path / "noria-network")
+    try:
+        run(network, "network", "up", "--dir", network.folder)
+        answer = wait_for("the service", lambda: run(network, "app", "get", "counter"), 120, pause=2)
+        assert answer.partition("warning: ")[0] == "visits=3"
+    finally:
+        stop_nodes(network, network.nodes)
