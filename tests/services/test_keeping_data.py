@@ -1,6 +1,7 @@
 """Nothing but --force, or a week's time, gives up a service's data."""
 
 import time
+from contextlib import closing
 from types import SimpleNamespace
 from unittest.mock import ANY, AsyncMock, Mock
 
@@ -8,6 +9,7 @@ import pytest
 
 from noria.hosting.client.owner import Owner
 from noria.hosting.heads import Roots
+from noria.hosting.host.store import AppStore
 from noria.hosting.version import Update
 from noria.primitives.errors import OperationError
 from noria.services import messages as wire
@@ -19,6 +21,7 @@ from noria.services.host.decisions import HALTED, Fit, Origin
 from noria.services.jail.data import DataTooLarge
 from tests.hosting.chain import OWNER
 from tests.services.host.group import NAME, service_group
+from tests.services.jail.folders import EMPTY, Store
 
 A, B, C = (bytes([number]) * 20 for number in range(1, 4))
 
@@ -105,3 +108,23 @@ async def test_a_failed_renewal_leaves_the_server_stopped(tmp_path):
         assert HALTED in group.supervisor().holds()
         assert "no disk" in await group.copy(1)
         await group.serving()
+
+
+@pytest.mark.parametrize("has_link", [False, True])
+async def test_a_host_sets_a_new_link_aside_but_not_the_times_of_its_own_layout(tmp_path, has_link):
+    with closing(AppStore(tmp_path / "store")) as store:
+        chunks = Store()
+        version = chunks.version({"app.py": b"code"})
+        store.save({**chunks, version.id: version.manifest, EMPTY.id: EMPTY.manifest})
+        update = Update(1, version.id, is_native=True).encode()
+        replica = Mock(keep=AsyncMock(), store=store, versions=(), roots=Roots(state=EMPTY.id))
+        replica.app.lease = bytes(32)
+        data = working.WorkingData(tmp_path, replica, Mock())
+        data.origin = Origin(bytes(32), update, (EMPTY.id,))
+        data.path.mkdir(0o700)
+        (data.path / "app.py").write_text("code")
+        (data.path / "app.py").chmod(0o644)
+        if has_link:
+            (data.path / "latest").symlink_to("app.py")
+        await data.set_aside()
+        assert (data.left is not None) == has_link

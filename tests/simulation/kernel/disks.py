@@ -40,6 +40,15 @@ def watch(folder: Path) -> None:
     sqlite3.connect = partial(sqlite3.connect, factory=_Connection)
     shutil.disk_usage = _usage
     os.fsync = os.fdatasync = lambda _: None
+    _hide_file_times()
+
+
+def _hide_file_times() -> None:
+    """The real clock stamps files. In a service's state, these times would change its hash in each run."""
+    from noria.services.jail import data
+
+    attributes = data.Attributes
+    data.Attributes = lambda kind, mode, _, *rest, **named: attributes(kind, mode, 0, *rest, **named)
 
 
 def _usage(_: object) -> SimpleNamespace:
