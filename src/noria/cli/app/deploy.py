@@ -18,6 +18,7 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import Output, interruptible, note
 from noria.hosting.client.backups import Backup
+from noria.hosting.client.gateways import gateway_advice
 from noria.hosting.client.hosted_app import Installed
 from noria.hosting.client.local_names import browser_advice
 from noria.hosting.client.packing import pack
@@ -162,6 +163,9 @@ def _describe(result: Installed | Serving) -> Output:
     if advice := browser_advice(installed.url or ""):
         note(advice)
     record = installed.app
+    # A private service needs no shared gateway, because each member's `noria app open` is one.
+    if not installed.url and (isinstance(result, Installed) or result.settings.visitors == "public"):
+        note(gateway_advice(record.name))
     hosts = "three" if installed.hosts == 3 else "two"
     summary = f"version {installed.version}, {hosts} hosts, {paid_for(record, is_native)}"
     fields = {

@@ -23,11 +23,11 @@ from noria.cli.shared.output import Output, note, warn
 from noria.cli.shared.render import Column
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import WalletError
+from noria.hosting.client.gateways import address_of
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.visiting import (
     AppStatus,
-    address_of,
     apps_of,
     open_links,
     read_status,

@@ -15,13 +15,14 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import Command, Terminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
+from noria.hosting.client.gateways import address_of
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
 from noria.hosting.client.owner import PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed, Owner, StartFailed
 from noria.hosting.client.packing import Packed
 from noria.hosting.client.surveys import Basis, Survey
 from noria.hosting.client.terms import Terms
-from noria.hosting.client.visiting import address_of, open_links
+from noria.hosting.client.visiting import open_links
 from noria.hosting.http_messages import HttpError
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
@@ -64,7 +65,7 @@ class NotSaved(OperationError):
 class Installed:
     """A version that `hosts` hosts have confirmed.
 
-    `url` is None if the node is no gateway. `hidden` lists the version's files that the state hides.
+    `url` is None if no gateway was found. `hidden` lists the version's files that the state hides.
     """
 
     app: App
@@ -382,10 +383,6 @@ class HostedApp:
         record = await self.lease.read()
         hosts = len(confirmed.head.members)
         url = await address_of(self.access, record.name)
-        if not url and not is_native:
-            self.report(
-                "this node has no gateway: start one with `noria node --gateway 8088`, or use `noria app get`"
-            )
         return Installed(record, update.number, hosts, url, owner.uploaded, hidden)
 
     def save_here(self, backup: Backup) -> Path:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Literal
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccess
 from noria.client.job.setup import requester_transport
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.owner import Owner
@@ -44,14 +44,6 @@ async def open_links(access: RpcAccess, *protocols: ProtocolSpec) -> AsyncIterat
     """Start a peer that can call hosts, also by further `protocols`."""
     async with await requester_transport(access, app_protocol(access.genesis_root), *protocols) as transport:
         yield Links(access, transport)
-
-
-async def address_of(access: RpcAccess, name: str) -> str | None:
-    """Return the application's URL if the node is a gateway."""
-    with suppress(ChainAccessError):
-        if isinstance(url := (await access.ask("noria_status", kind=dict)).get("gateway"), str):
-            return url.replace("{name}", name)
-    return None
 
 
 async def apps_of(access: ChainAccess, owner: Address) -> list[App]:
