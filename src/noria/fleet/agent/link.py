@@ -26,7 +26,7 @@ from noria.fleet.tickets import Ticket
 from noria.network.errors import DialFailed, MessageTooLong, TransportError
 from noria.network.names import resolve
 from noria.network.peers import PeerId
-from noria.network.transport import TransportProtocol
+from noria.network.transport import Transport
 from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
@@ -59,7 +59,7 @@ class Link:
         Why the latest request had to be repeated.
     """
 
-    def __init__(self, transport: TransportProtocol, ticket: Ticket) -> None:
+    def __init__(self, transport: Transport, ticket: Ticket) -> None:
         self.problem = ""
         self._transport = transport
         self._addresses = list(ticket.addresses)

@@ -27,7 +27,7 @@ from noria.fleet.messages import (
     transport_config,
 )
 from noria.fleet.tickets import Ticket
-from noria.network.transport import Transport, TransportProtocol
+from noria.network.transport import Transport
 from noria.primitives.concurrency.background import race
 from noria.primitives.machine.availability import Availability
 
@@ -100,18 +100,14 @@ class Agent:
         MinerUnreachable
             If the agent could not join for `REDIAL_SECONDS`.
         """
-        async with await Transport.start(secrets.token_bytes(32), transport_config()) as transport:
-            return await self.run_on(transport)
-
-    async def run_on(self, transport: TransportProtocol) -> str:
-        """Do what `run` does, through a transport that the caller closes."""
         with private_folder(self._folder) as folder:
-            link = Link(transport, self._ticket)
-            store = Store(folder, self._store_bytes)
-            try:
-                return await race(self._until_stopped(), self._until_done(), self._serve(link, store))
-            finally:
-                await self._hand_back(link)
+            async with await Transport.start(secrets.token_bytes(32), transport_config()) as transport:
+                link = Link(transport, self._ticket)
+                store = Store(folder, self._store_bytes)
+                try:
+                    return await race(self._until_stopped(), self._until_done(), self._serve(link, store))
+                finally:
+                    await self._hand_back(link)
 
     async def _hand_back(self, link: Link) -> None:
         if self._session is not None:

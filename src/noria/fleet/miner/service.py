@@ -20,7 +20,7 @@ from noria.fleet.miner.work import Need, Work
 from noria.fleet.tickets import Tickets
 from noria.network.errors import TransportError
 from noria.network.peers import PeerId
-from noria.network.transport import Request, Transport, TransportProtocol
+from noria.network.transport import Request, Transport
 from noria.primitives.concurrency.background import BackgroundTasks, serve_in_thread
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.work.workers import PoolClosed
@@ -68,8 +68,7 @@ class Fleet:
         self._work = BackgroundTasks("fleet", expected=(Exception,))
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
-        self._transport: TransportProtocol | None = None
+        self._transport: Transport | None = None
         if own is not None and own.cores:
             self._placement.set_own(own)
 
@@ -88,9 +87,7 @@ class Fleet:
         with self._lock:
             loop = self._loop
             self._loop = None
-        if self._thread is None:
-            await self._close()
-        elif loop is not None:
+        if loop is not None:
             try:
                 await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._close(), loop))
             finally:
@@ -158,20 +155,13 @@ class Fleet:
 
     # ------------------------------------------------------------ on the fleet's loop
 
-    def serve(self, transport: TransportProtocol) -> None:
-        """Answer the agents of a transport on the running loop. `start` does this in a thread of its own."""
-        if self._thread is None:
-            self._loop = asyncio.get_running_loop()
-        self._transport = transport
-        self._attempts.spool.open()
-        transport.serve(PROTOCOL, self._answer)
-        self._duties.spawn(self._sweep(transport))
-        self._duties.spawn(self._watch_peers(transport))
-
     async def _open(self, seed: bytes, listen: tuple[str, ...]) -> None:
-        transport = await Transport.start(seed, transport_config(listen))
-        self.serve(transport)
-        self.addresses = transport.addresses
+        self._transport = await Transport.start(seed, transport_config(listen))
+        self._attempts.spool.open()
+        self._transport.serve(PROTOCOL, self._answer)
+        self.addresses = self._transport.addresses
+        self._duties.spawn(self._sweep(self._transport))
+        self._duties.spawn(self._watch_peers(self._transport))
 
     async def _close(self) -> None:
         await self._duties.stop()
@@ -188,19 +178,19 @@ class Fleet:
             with suppress(RuntimeError):
                 loop.call_soon_threadsafe(callback)
 
-    async def _sweep(self, transport: TransportProtocol) -> None:
+    async def _sweep(self, transport: Transport) -> None:
         while True:
             await asyncio.sleep(SWEEP_SECONDS)
             self._server.sweep()
             self._limit_strangers(transport, [peer.peer for peer in transport.peers()])
 
-    async def _watch_peers(self, transport: TransportProtocol) -> None:
+    async def _watch_peers(self, transport: Transport) -> None:
         while True:
             with suppress(SubscriptionClosed):
                 async for event in transport.events():
                     self._limit_strangers(transport, [event.peer])
 
-    def _limit_strangers(self, transport: TransportProtocol, peers: list[PeerId]) -> None:
+    def _limit_strangers(self, transport: Transport, peers: list[PeerId]) -> None:
         now = self._clock()
         self._strangers = {
             peer: self._strangers.get(peer, now)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,7 +32,7 @@ from noria.node.storage.node_folder import NodeFolder
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.types import Address, Hash32
-from noria.work.workers import UnitPool
+from noria.work.workers import WorkerPool
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
@@ -50,8 +49,6 @@ class FleetService:
     ----------
     local, workers
         The pool for jobs on this machine, and its number of workers.
-    checking
-        The pool that repeats the agents' units. The service closes it.
 
     Attributes
     ----------
@@ -61,40 +58,39 @@ class FleetService:
 
     def __init__(
         self,
-        config: NodeConfig,
-        folder: NodeFolder,
+        node: FullNode,
         miner: Address,
-        local: UnitPool,
+        local: WorkerPool,
         workers: int,
-        checking: UnitPool,
-        models: ModelOffers | None,
+        models: ModelOffers,
         pause: Pause,
     ) -> None:
-        self._status_file = folder.fleet_status
+        self._node = node
         self._miner = miner
-        self.profiles = load_profiles(config)
+        self.profiles = load_profiles(node.config)
         self.batch_cores = capacity(self.profiles)
         self._scaler: Scaler | None = None
-        self.tickets = Tickets(folder.fleet)
-        own = Offer(name="this machine", cores=workers, memory_bytes=config.share().memory_bytes)
+        self.tickets = Tickets(node.folder.fleet)
+        share = node.config.share()
+        own = Offer(name="this machine", cores=workers, memory_bytes=share.memory_bytes)
         self.fleet = Fleet(
             self.tickets,
-            folder.fleet,
-            None if config.agents_only else own,
+            node.folder.fleet,
+            None if node.config.agents_only else own,
             has_batch=bool(self.profiles),
         )
         self.pool = FleetPool(self.fleet, local, models)
         self._origins = Origins(self.tickets)
-        self._checking = checking
+        # A check may take as long as any unit, so paid units must not wait behind it.
+        self._checking = WorkerPool(1, cache=node.cache, niceness=share.niceness)
         self.check = AgentCheck(self._checking, self._origins, pause)
         self._tasks = BackgroundTasks("fleet")
 
-    async def start(self, node: FullNode) -> None:
+    async def start(self) -> None:
         """Listen for agents, or raise `InvalidConfiguration`."""
-        on_block_checked = partial(self._on_block_checked, node.chain)
-        node.signers.push_async_callback(self.stop)
-        node.chain.check_listeners.append(on_block_checked)
-        node.signers.callback(node.chain.check_listeners.remove, on_block_checked)
+        node = self._node
+        node.signers.push_async_callback(self._stop)
+        node.chain.check_listeners.append(self._on_block_checked)
         try:
             node.folder.fleet.mkdir(0o700, exist_ok=True)
             seed = await asyncio.to_thread(NodeFolder(node.folder.fleet).seed)
@@ -107,10 +103,6 @@ class FleetService:
         _log.info("agents_listening", addresses=addresses)
         if self.profiles:
             self._scaler = start_scaler(node, self.profiles, self.fleet, self.tickets, listen)
-        self.start_duties()
-
-    def start_duties(self) -> None:
-        """Begin to check results and to keep the records. They need neither a node nor a port."""
         self._tasks.spawn(self.check.run())
         self._tasks.spawn(self._keep_records())
 
@@ -144,16 +136,16 @@ class FleetService:
             "batch": [] if self._scaler is None else self._scaler.status,
         }
 
-    async def stop(self) -> None:
-        """Cancel all work, close the port, and write the last records."""
+    async def _stop(self) -> None:
+        self._node.chain.check_listeners.remove(self._on_block_checked)
         await self._tasks.stop()
         await self.fleet.close()
         await asyncio.to_thread(self._checking.close, cancel_queued=True, stop_running=True)
         await self._origins.flush()
-        self._status_file.unlink(missing_ok=True)
+        self._node.folder.fleet_status.unlink(missing_ok=True)
 
     async def _keep_records(self) -> None:
-        path = self._status_file
+        path = self._node.folder.fleet_status
         written = b""
         problem = ""
         while True:
@@ -169,9 +161,9 @@ class FleetService:
                     _log.warning("fleet_folder_unusable", reason=problem)
             await asyncio.sleep(TICK_SECONDS)
 
-    def _on_block_checked(self, chain: ConsensusChain, root: Hash32, state: CheckState) -> None:
+    def _on_block_checked(self, root: Hash32, state: CheckState) -> None:
         if state is CheckState.REFUTED:
-            self._tasks.spawn(trace_refuted(chain, root, self._miner, self._origins))
+            self._tasks.spawn(trace_refuted(self._node.chain, root, self._miner, self._origins))
 
 
 async def trace_refuted(chain: ConsensusChain, root: Hash32, miner: Address, origins: Origins) -> None:

@@ -144,10 +144,8 @@ async def start_market(
     if config.agents is not None:
         from noria.node.services.fleet import FleetService
 
-        # A check may take as long as any unit, so paid units must not wait behind it.
-        checking = WorkerPool(1, cache=node.cache, niceness=share.niceness)
-        node.fleet = FleetService(config, folder, key.address, pool, workers, checking, models, pause)
-        await node.fleet.start(node)
+        node.fleet = FleetService(node, key.address, pool, workers, models, pause)
+        await node.fleet.start()
     native = None
     if config.native:
         from noria.node.services.native import start_native
