@@ -160,6 +160,12 @@ class _OwnLoop(asyncio.AbstractEventLoop):
             while not all(task.done() for task in tasks):
                 time.sleep(THREAD_SECONDS_MAX)
 
+    def shutdown_default_executor(self) -> None:
+        """The simulated loop's work has no threads to wait for."""
+
+    def run_until_complete(self, work: None) -> None:
+        assert work is None, "only `shutdown_default_executor` may be awaited here"
+
     def close(self) -> None:
         self._is_closed = True
 
@@ -196,6 +202,14 @@ def allow_threads(dice: random.Random) -> None:
         while now() <= end:
             _running().pause(end - now())
 
+    async def to_thread(function, *arguments, **options):
+        # The loop runs such functions itself, so one that waits for a thread would block it.
+        if getattr(function, "__func__", None) is not join:
+            return await asyncio.threads.to_thread(function, *arguments, **options)
+        while function.__self__.is_alive():
+            await asyncio.sleep(THREAD_SECONDS_MAX)
+
+    asyncio.to_thread = to_thread
     loop.set_task_factory(create_owned_task)
     loop.call_soon_threadsafe = loop.call_soon
     asyncio.new_event_loop = _OwnLoop
