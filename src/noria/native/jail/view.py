@@ -133,13 +133,15 @@ class View:
 
     def has_command(self, name: str) -> bool:
         """Return whether a jail finds this program. A relative path names one of the call's own files."""
-        if "/" in name and not name.startswith("/"):
-            return True
+        return ("/" in name and not name.startswith("/")) or self.find_command(name) is not None
+
+    def find_command(self, name: str) -> str | None:
+        """Return the path of one of the machine's own programs, if a jail finds it."""
         if "\0" in name or (found := shutil.which(name, path=":".join(self._search))) is None:
-            return False
+            return None
         folders = [form for f in (*self._system, *self._added) for form in (f, f.resolve())]
         forms = Path(os.path.normpath(found)), Path(found).resolve()
-        return all(any(map(form.is_relative_to, folders)) for form in forms)
+        return found if all(any(map(form.is_relative_to, folders)) for form in forms) else None
 
     def folders_below(self, place: str) -> list[Path]:
         """Return the added folders and interpreters that a mount at `place` would hide."""

@@ -12,8 +12,10 @@ from noria.hosting.client.packing import about_files, chunked, encode_settings, 
 from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Settings
 from noria.native.calls import InvalidCall, check_env
 from noria.native.client.functions import PYTHON
+from noria.services.binaries import BINARIES_MAX, Binary
+from noria.services.client.node_modules import choose_node_modules
 from noria.services.client.packages import choose_packages
-from noria.services.client.programs import Program, Programs, gives_shell, split
+from noria.services.client.programs import Program, Programs, commands_in, gives_shell, split
 from noria.services.settings import (
     EVERY_SECONDS_MIN,
     SCHEDULES_MAX,
@@ -34,7 +36,8 @@ class Wishes:
     """How the owner wants a service to run. Without `visitors`, an update keeps the earlier ones.
 
     `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
-    `check` is a path that the new version must answer with a status below 400.
+    `check` is a path that the new version must answer with a status below 400. Without `node_modules`,
+    that folder is sent if a command runs Node.
     """
 
     command: Sequence[str]
@@ -45,6 +48,7 @@ class Wishes:
     packages: Sequence[str] = ()
     schedules: Sequence[tuple[int, str]] = ()
     check: str = ""
+    node_modules: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,8 @@ class PackedService:
         Whether a visitor can run any code.
     check
         As in `Wishes`. The owner makes this request, so the version does not hold it.
+    binaries
+        The compiled files that the hosts must be able to run.
     """
 
     version: Folder
@@ -71,6 +77,7 @@ class PackedService:
     gives_shell: bool
     lines: list[str]
     check: str = ""
+    binaries: tuple[Binary, ...] = ()
 
 
 def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> PackedService:
@@ -85,9 +92,12 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
             f"--every takes at most {SCHEDULES_MAX} commands, with periods of {EVERY_SECONDS_MIN} s or more"
         )
     own, left_out = _with_hidden_settings(folder, *read_folder(folder))
-    programs = Programs(own)
-    server = programs.read(wishes.command)
-    scheduled = [programs.read(split(line)) for _, line in wishes.schedules]
+    written = [wishes.command, *(split(line) for _, line in wishes.schedules)]
+    commands = [each for words in written for each in commands_in(words, own)]
+    modules = choose_node_modules(folder, own, left_out, commands, wishes.node_modules)
+    left_out = [name for name in left_out if name not in modules.folders]
+    programs = Programs(own | modules.files)
+    server, *scheduled = map(programs.read, written)
     with warnings.catch_warnings(record=True) as remarks:
         warnings.simplefilter("always")
         chosen = choose_packages(folder, own, [server, *scheduled], wishes.packages)
@@ -112,16 +122,32 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
         memory_bytes=wishes.memory_bytes,
         schedules=tuple(map(Schedule, periods, map(command, scheduled))),
     )
-    files = {FILES + name: data for name, data in own.items()}
+    files = {FILES + name: data for name, data in (own | modules.files).items()}
     files |= {f"{FILES}{SENT_PACKAGES}/{name}": data for name, data in chosen.files.items()}
     files |= {SETTINGS: encode_settings(Settings("native", "", variables)), SERVICE: settings.encode()}
     version, chunks = chunked(files)
     lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
-    lines += about_files(own, left_out, variables) + chosen.lines
+    lines += [*about_files(own, left_out, variables), *modules.lines, *chosen.lines]
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
     foreign = tuple(each.words for each in (server, *scheduled) if each.is_foreign)
+    lines += [
+        f"warning: {first} means a program of the hosts; for your own file, write ./{first}"
+        for first, *_ in foreign
+        if "/" not in first and first in own
+    ]
+    binaries = [*(each.binary for each in (server, *scheduled) if each.binary), *modules.binaries]
     is_shell = gives_shell(server.words, own)
-    return PackedService(version, chunks, settings, wishes.visitors, foreign, is_shell, lines, wishes.check)
+    return PackedService(
+        version,
+        chunks,
+        settings,
+        wishes.visitors,
+        foreign,
+        is_shell,
+        lines,
+        wishes.check,
+        tuple(binaries[:BINARIES_MAX]),
+    )
 
 
 def _with_hidden_settings(

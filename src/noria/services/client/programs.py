@@ -15,6 +15,7 @@ from typing import Final
 
 from noria.hosting.version import CannotHost
 from noria.native.client.installed import places
+from noria.services.binaries import BUILDS_MAX, ELF, LINUX, Binary, build_of
 from noria.work.distributions import normalised
 
 PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
@@ -31,7 +32,7 @@ GIVES_SHELL: Final = re.compile(
 _SCRIPT: Final = re.compile(r"[^-][^\s=]*\.(py|ipynb|sh)")
 _TARGET: Final = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_][\w.]*(\(.*\))?")
 _DOTTED: Final = re.compile(r"([A-Za-z_]\w*)(\.\w+)+")
-_FIRST_WORDS: Final = re.compile(r"(?m)(?:^|[;&|(])\s*(?:exec\s+|\w+=\S*\s+)*([\w.-]+)([^;&|\n]*)")
+_FIRST_WORDS: Final = re.compile(r"(?m)(?:^|[;&|(])\s*(?:exec\s+|\w+=\S*\s+)*([\w./-]+)([^;&|\n]*)")
 
 
 @dataclass(slots=True)
@@ -46,6 +47,8 @@ class Program:
         The owner's files that it names.
     is_foreign
         Whether the hosts themselves must have its program.
+    binary
+        The compiled program among the owner's files that it starts.
     """
 
     words: tuple[str, ...]
@@ -53,6 +56,7 @@ class Program:
     modules: set[str] = field(default_factory=set)
     scripts: set[str] = field(default_factory=set)
     is_foreign: bool = False
+    binary: Binary | None = None
 
 
 def split(line: str) -> list[str]:
@@ -68,6 +72,29 @@ def gives_shell(words: Sequence[str], own: Mapping[str, bytes]) -> bool:
     start = words[:3] if PYTHON.fullmatch(words[0]) else words[:2]
     text = _shell_text(words, own) or " ".join(start)
     return bool(GIVES_SHELL.search(text))
+
+
+def commands_in(line: Sequence[str], own: Mapping[str, bytes]) -> list[tuple[str, ...]]:
+    """Return a command and those that it gives to a shell. A script's interpreter comes before it."""
+    if not line:
+        return []
+    words = (*_interpreter(line[0], own), *line)
+    text = _shell_text(("sh", *words) if words[0].endswith(".sh") else words, own)
+    inner = ((*_interpreter(first, own), first, *rest.split()) for first, rest in _FIRST_WORDS.findall(text))
+    return [words, *inner]
+
+
+def linux_binary(files: Mapping[str, bytes], *, is_add_on: bool = False) -> Binary | None:
+    """Return the compiled ones among files of which one must run. Raise `CannotHost` if none is for Linux."""
+    builds = {path: build for path in sorted(files) if (build := build_of(files[path]))}
+    for_linux = {path: build for path, build in builds.items() if build.system == LINUX}
+    if not builds:
+        return None
+    path = next(iter(for_linux or builds))
+    binary = Binary(path[-200:], tuple(dict.fromkeys(for_linux.values()))[:BUILDS_MAX], is_add_on)
+    if not for_linux:
+        raise CannotHost(f"{path} is for {builds[path].system}, and hosts run Linux; {binary.remedy()}")
+    return binary
 
 
 def files_of_module(name: str, own: Mapping[str, bytes], folder: str = "") -> list[str]:
@@ -98,11 +125,13 @@ class Programs:
         """Return a command as hosts run it, or raise `CannotHost`."""
         words = self._plain(line)
         found = Program(words)
-        self._note(found, words)
         found.is_foreign = words[0] != "python" and words[0] not in self._providers
-        text = _shell_text(words, self._own)
-        for first, rest in _FIRST_WORDS.findall(text):
-            self._note(found, (first, *rest.split()))
+        commands = commands_in(words, self._own)
+        for command in commands:
+            self._note(found, command)
+        # A shell script may choose among the builds for several machines.
+        paths = {own_path(first) for first, *_ in commands if "/" in first} & self._own.keys()
+        found.binary = linux_binary({path: self._own[path] for path in paths})
         if words[:2] == ("python", "-m") and not (len(words) > 2 and self._has_module(words[2])):
             name = " ".join(words[2:3])
             raise CannotHost(
@@ -131,29 +160,42 @@ class Programs:
             words.insert(0, "python" if first.endswith(".py") else "sh")
         elif PYTHON.fullmatch(first):
             words[0] = "python"
-        elif "/" in first and Path(first).name in self._providers and _relative(first) not in self._own:
+        elif "/" in first and Path(first).name in self._providers and own_path(first) not in self._own:
             words[0] = Path(first).name
         elif "/" in first and not first.startswith("/"):
-            raise CannotHost(
-                f"hosts do not keep {first:.80} executable; put its interpreter first, such as sh"
-            )
+            self._check_program(first)
+            # The hosts are then asked for the interpreter, and its rules apply, as those for Python.
+            interpreter = _interpreter(first, self._own)
+            if interpreter and own_path(interpreter[0]) not in self._own:
+                return self._plain([*interpreter, *words])
         if words == ["python"]:
             raise CannotHost("python needs a script, or -m and a module")
+        if first in SHELLS and words[1:] and self._own.get(own_path(words[1]), b"").startswith(ELF):
+            raise CannotHost(
+                f"{first} cannot read a compiled program; write ./{own_path(words[1]):.80} alone"
+            )
         self._check_scripts(words)
         return tuple(words)
+
+    def _check_program(self, path: str) -> None:
+        """Refuse a path unless it is a sent program or script, which hosts make executable."""
+        if (data := self._own.get(own_path(path))) is None:
+            raise _not_sent(path)
+        if not (build_of(data) or _interpreter(path, self._own)):
+            raise CannotHost(
+                f"{path:.80} is not compiled, and has no #! line; put its interpreter first, such as sh"
+            )
 
     def _check_scripts(self, words: Sequence[str]) -> None:
         """Refuse a missing first script. A later one may be an output, and an option's value anything."""
         script = next((word for word in words[1:] if _SCRIPT.fullmatch(word)), None)
-        if script is None or _relative(script) in self._own:
+        if script is None or own_path(script) in self._own:
             return
         before = words[words.index(script, 1) - 1]
         is_value = before.startswith("-") and before not in ("-u", "-B", "-O")
         if is_value or "://" in script or any(word.partition("=")[0] in MOVES for word in words):
             return
-        if Path(script).exists():
-            raise CannotHost(f"hosts do not get {script:.200}; name a sent file, relative to this folder")
-        raise CannotHost(f"{script:.200} does not exist; run the command in the application's folder")
+        raise _not_sent(script)
 
     def _check_target(self, words: Sequence[str]) -> None:
         if any(word.partition("=")[0] in MOVES for word in words):
@@ -174,8 +216,8 @@ class Programs:
         names = [words[0], "-".join(words[:2]), "-".join(words[2:4])]
         found.distributions.update(self._providers[name] for name in names if name in self._providers)
         for before, word in pairwise(words):
-            if _relative(word) in self._own:
-                found.scripts.add(_relative(word))
+            if own_path(word) in self._own:
+                found.scripts.add(own_path(word))
             elif (
                 before in ("-m", "-k", "--worker-class") or _TARGET.fullmatch(word) or _DOTTED.fullmatch(word)
             ):
@@ -188,13 +230,34 @@ class Programs:
                     found.modules.add(top)
 
 
-def _relative(path: str) -> str:
+def own_path(path: str) -> str:
+    """Return the name among the owner's files that a command's word would mean."""
     return os.path.normpath(path).removeprefix("/data/")
+
+
+def _not_sent(path: str) -> CannotHost:
+    if Path(path).exists():
+        return CannotHost(f"hosts do not get {path:.200}; name a sent file, relative to this folder")
+    return CannotHost(f"{path:.200} does not exist; run the command in the application's folder")
+
+
+def _interpreter(path: str, own: Mapping[str, bytes]) -> list[str]:
+    """Return the words after the ``#!`` of an owner's script, without an ``env`` that only searches."""
+    data = own.get(own_path(path), b"") if "/" in path else b""
+    if not data.startswith(b"#!"):
+        return []
+    words = data[2:256].partition(b"\n")[0].decode(errors="replace").split()
+    rest = words[2:] if words[1:2] == ["-S"] else words[1:]
+    is_search = rest and words[0].endswith("/env") and not re.match(r"-|\w+=", rest[0])
+    return rest if is_search else words
 
 
 def _shell_text(words: Sequence[str], own: Mapping[str, bytes]) -> str:
     """Return the code that a command gives to a shell, or nothing."""
     if PurePosixPath(words[0]).name not in SHELLS:
         return ""
-    texts = (own.get(_relative(word), word.encode(errors="replace")) for word in words[1:])
+    files = ((word, own.get(own_path(word))) for word in words[1:])
+    texts = (
+        word.encode(errors="replace") if data is None or build_of(data) else data for word, data in files
+    )
     return re.sub(r"(?m)^\s*#.*", "", b"\n".join(texts).decode(errors="replace"))
