@@ -105,6 +105,14 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
         except InvalidKey:
             return False
 
+    def may_follow(self, present: bytes) -> bool:
+        """Return whether a host applies this order after the encoded `present` one, which may be empty.
+
+        An owner gives its order the number after the version on which it has decided. Any other order that
+        has come first has at least that number too.
+        """
+        return not present or self.number > Update.decode(present).number
+
     def encode(self) -> bytes:
         """Return at most 150 bytes."""
         fields = msgspec.structs.astuple(self)

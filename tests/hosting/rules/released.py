@@ -1,5 +1,6 @@
-"""The rules and messages of release 0.3.0, from the repository's history."""
+"""The code of earlier releases, from the repository's history."""
 
+import re
 import subprocess
 import sys
 from functools import cache
@@ -9,16 +10,49 @@ from types import ModuleType
 import pytest
 
 COMMIT = "4ef75f86"
+COMMIT_4 = "144357cd"
+_OWN_IMPORTS = re.compile(rb"^from noria\.((?:hosting|services)(?:\.\w+)*) import (.*)", re.MULTILINE)
+_SHARED = ("hosting.adapter", "services.jail.server")
+"""Code that runs in a sandbox or a jail is found by its present name."""
 
 
 @cache
 def released(name):
-    """Return a module of ``noria.hosting.host``. Its imports are today's."""
-    command = ["git", "show", f"{COMMIT}:src/noria/hosting/host/{name}.py"]
+    """Return a module of ``noria.hosting.host`` of release 0.3.0. Its imports are today's."""
+    return _load(f"released_{name}", _source(COMMIT, f"hosting/host/{name}"))
+
+
+@cache
+def released_4(name):
+    """Return a module of release 0.4.0, such as ``services.messages``.
+
+    Its imports from ``noria.hosting`` and ``noria.services`` are of that release too, and all others today's.
+    """
+
+    def redirect(found):
+        module, names = found[1].decode(), found[2].decode()
+        if module.startswith(_SHARED):
+            return found[0]
+        if (Path(__file__).parents[3] / "src/noria" / module.replace(".", "/")).is_dir():
+            parts = (each.split() for each in names.split(","))
+            lines = (f"import {released_4(f'{module}.{part[0]}').__name__} as {part[-1]}" for part in parts)
+            return "; ".join(lines).encode()
+        return f"from {released_4(module).__name__} import {names}".encode()
+
+    source = _OWN_IMPORTS.sub(redirect, _source(COMMIT_4, name.replace(".", "/")))
+    return _load(f"released_4_{name.replace('.', '_')}", source)
+
+
+def _source(commit, path):
+    command = ["git", "show", f"{commit}:src/noria/{path}.py"]
     try:
-        source = subprocess.run(command, cwd=Path(__file__).parent, capture_output=True, check=True).stdout
+        return subprocess.run(command, cwd=Path(__file__).parent, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"this copy lacks the commit {COMMIT}")
-    module = sys.modules[f"released_{name}"] = ModuleType(f"released_{name}")
+        pytest.skip(f"this copy lacks the commit {commit}")
+
+
+def _load(name, source):
+    module = sys.modules[name] = ModuleType(name)
+    module.__file__ = __file__
     exec(source, vars(module))
     return module

@@ -31,6 +31,7 @@ from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, hosting_chain
 from tests.hosting.cluster import Cluster
+from tests.hosting.rules.released import released_4
 from tests.native.jails import require_jail
 from tests.network.memory import MemoryNetwork
 
@@ -92,7 +93,10 @@ def settings_of(**fields) -> ServiceSettings:
 
 
 class Group(Cluster):
-    """`serves_nobody` are the miners that withhold their consent, and `reserved` is their memory in use."""
+    """`serves_nobody` are the miners that withhold their consent, and `reserved` is their memory in use.
+
+    The miners in `released` start with the code of release 0.4.0.
+    """
 
     def __init__(self, folder, chain, timing, intervals):
         super().__init__(folder, chain, None, timing)
@@ -102,6 +106,7 @@ class Group(Cluster):
         self.owner = self.links()
         self.services = {}
         self.serves_nobody = set()
+        self.released = set()
         self.reserved = {}
         self.packages = None
         self.number = 0
@@ -123,7 +128,8 @@ class Group(Cluster):
             partial(self.reserved.__setitem__, miner),
         )
         consents = Consents(miner, links.access, machine, self.intervals.membership)
-        self.hosts[miner] = host = Host(
+        is_old = miner in self.released
+        self.hosts[miner] = host = (released_4("hosting.host.service").Host if is_old else Host)(
             folder,
             key,
             links,
@@ -135,7 +141,8 @@ class Group(Cluster):
             consents=consents.accepts,
             service_timing=self.timing,
         )
-        services = Services(folder, key, host, wire.service_links(links), consents, self.intervals)
+        kind = released_4("services.host.server").Services if is_old else Services
+        services = kind(folder, key, host, wire.service_links(links), consents, self.intervals)
         self.services[miner] = services
         links.transport.serve(self.protocol.name, host.answer)
         links.transport.serve(self.service_protocol.name, services.answer)
@@ -198,8 +205,18 @@ class Group(Cluster):
     async def serving(self):
         await self.until(lambda: self.leader in self.hosts and self.status().phase == "running")
 
-    async def copy(self, stop_seconds=0):
-        order = wire.TakeCopy(secrets.token_bytes(16), stop_seconds)
+    async def restart(self, miner):
+        await self.stop(miner)
+        self.start(miner)
+
+    async def finish(self, work):
+        """Return the result of an owner's work, while the chain makes blocks."""
+        task = asyncio.ensure_future(work)
+        await self.until(task.done)
+        return task.result()
+
+    async def copy(self, stop_seconds=0, session=b""):
+        order = wire.TakeCopy(secrets.token_bytes(16), stop_seconds, session)
         while not ((copied := await self.call(order, wire.Copied)).is_done or copied.problem):
             await self.chain.mine()
         return copied.problem

@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria._core import MachineFailure
-from noria.hosting.heads import Roots
+from noria.hosting.heads import Roots, Term
+from noria.hosting.host.service import KEEP_SECONDS
 from noria.hosting.hub.money import DAY
 from noria.hosting.version import Update
 from noria.network.errors import Refusal
@@ -18,11 +19,15 @@ from noria.services.host import commands, decisions, log, schedules
 from noria.services.host.allowance import Allowance
 from noria.services.host.decisions import Action, Facts, Fit, Origin, choose_port, fit_of, holds_of
 from noria.services.host.installation import Installation
+from noria.services.host.intervals import Intervals
+from noria.services.host.leaders import Succession
 from noria.services.host.run import JailPaused
+from noria.services.messages import Copied
 from noria.services.settings import Schedule, ServiceSettings
 
 SIZE = 1_000_000
 START = 10**9
+DONE, BUSY, FULL = Copied(True), Copied(False), Copied(False, "the disk is full")
 
 
 @pytest.mark.slow
@@ -75,6 +80,37 @@ def test_a_lasting_hold_is_told_first_and_hides_no_pause():
     holds = holds_of(Facts(may_serve=False, copy_problem="too large"))
     assert [(each.action, each.is_brief) for each in holds] == [(Action.STOP, False), (Action.PAUSE, True)]
     assert [each.status for each in holds_of(Facts(is_frozen=True, is_spent=True))] == [402, 429]
+
+
+@pytest.mark.parametrize(
+    ("answers", "waited", "failing", "proposes"),
+    [
+        ([DONE, DONE], 0, 0, True),
+        ([DONE], 0, 0, True),
+        ([DONE, FULL], 100, 14, False),
+        ([FULL, DONE], 15, 15, True),
+        ([DONE, BUSY], 149, 100, False),
+        ([DONE, BUSY], 150, 0, True),
+        ([FULL, BUSY], 290, 290, False),
+        ([FULL], 290, 290, False),
+    ],
+)
+def test_a_copy_goes_on_without_one_standby_but_never_without_both(answers, waited, failing, proposes):
+    assert decisions.may_propose(answers, waited, failing, Intervals()) == proposes
+
+
+def test_a_host_names_the_former_leaders_only_if_it_has_seen_each_term_of_the_week():
+    a, b, c = (bytes([number]) * 20 for number in range(3))
+    terms = [Term(bytes(32), each, n) for n, each in enumerate([(a, b, c), (a, b), (b, c), (c, a), (a, b)])]
+    seen = [Succession.beginning_at(terms[0], START)]
+    for term in terms[1:]:
+        seen.append(seen[-1].followed_by(term, START))
+    assert [set(each.recent(START)) for each in seen] == [set(), set(), {a}, {a, b}, {b, c}]
+    assert seen[2].followed_by(terms[1], START).recent(START) == (b,)
+    assert seen[4].followed_by(Term(b"l" * 32, (a, b, c)), START).recent(START) == ()
+    for partial in (seen[1].followed_by(terms[3], START), Succession.beginning_at(terms[2], START)):
+        assert partial.recent(START + KEEP_SECONDS - 1) is None
+        assert partial.recent(START + KEEP_SECONDS) == ()
 
 
 def test_local_data_counts_only_if_it_continues_the_confirmed_state():

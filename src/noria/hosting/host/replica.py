@@ -364,7 +364,7 @@ class Replica:
                 return Finished(None, refusal=400)
             if not update.is_from(self.record.term.lease, self.app.owner):
                 return Finished(None, refusal=403)
-            if roots.update and update.number <= Update.decode(roots.update).number:
+            if not update.may_follow(roots.update):
                 return Finished(None, refusal=409)
             if run.may_refuse and self.meter.overdraft > OVERDRAFT_MAX:
                 return Finished(None, refusal=429)
