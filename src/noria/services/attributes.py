@@ -39,6 +39,7 @@ NAMES_MAX: Final = 4 * FILES_MAX
 PARTS: Final = 64
 ROOT: Final = ""
 """The path of ``/data`` itself. The others are relative to it, and none ends with ``/``."""
+LOSES_ATTRIBUTES: Final = "has release 0.4.0: if it runs the service, /data loses its links, times and modes"
 _PROGRAMS: Final = (b"#!", b"\x7fELF")
 SET_ID: Final = stat.S_ISUID | stat.S_ISGID
 """A file with these bits would run with the rights of the host's user."""

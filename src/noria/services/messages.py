@@ -46,9 +46,10 @@ class AskConsent(_Message, frozen=True):
 
 
 class Consent(_Message, frozen=True):
-    """`refusal` gives the reason and the remedy, or is empty."""
+    """`refusal` gives the reason and the remedy, or is empty. `keeps_attributes` is as in `ServiceStatus`."""
 
     refusal: _Text = ""
+    keeps_attributes: bool = False
 
 
 class GetService(_Message, frozen=True):
@@ -75,7 +76,7 @@ class ServiceStatus(_Message, frozen=True):
     copied_at
         The Unix time at which the confirmed copy was last known to equal ``/data``.
     skipped
-        Some paths of ``/data`` that are not copied, such as links.
+        Some paths of ``/data`` that are not copied, such as sockets.
     left_at
         The Unix time at which this host has set newer data aside, or 0.
     awaits_answers
@@ -88,6 +89,8 @@ class ServiceStatus(_Message, frozen=True):
         Whether it has a ``/data``. One that no longer leads has yet to set that aside.
     term, former_leaders
         The hash of a term, and the leaders that were replaced in the week before, if it has seen them all.
+    keeps_attributes
+        False for a host of release 0.4.0, whose copies have no links, times or modes.
     """
 
     phase: Phase
@@ -108,6 +111,7 @@ class ServiceStatus(_Message, frozen=True):
     has_data: bool = False
     term: Annotated[bytes, Meta(max_length=32)] = b""
     former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
+    keeps_attributes: bool = False
 
 
 class Opening(_Message, frozen=True):

@@ -1,6 +1,8 @@
 """A backup holds the newest write that may be confirmed, and only an unchanged one loads."""
 
+import errno
 import io
+import os
 import stat
 import tarfile
 from types import SimpleNamespace
@@ -8,10 +10,12 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from noria.hosting.client.backup_files import save_backup
 from noria.hosting.client.backups import Backup, InvalidBackup
-from noria.hosting.client.owner import _signed_by_all
 from noria.hosting.client.packing import pack
+from noria.hosting.client.surveys import _signed_by_all
 from noria.hosting.heads import Certificate, Head, Roots
+from noria.primitives.errors import OperationError
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, STRANGER, miner_key
@@ -108,3 +112,38 @@ def test_a_backup_takes_a_write_that_the_silent_members_may_have_confirmed(pendi
         key.address: SimpleNamespace(pending=each.encode() if each else b"") for key, each in pending.items()
     }
     assert _signed_by_all(answers, BACKUP.certificate).head == taken
+
+
+def holding(text):
+    state = Folder([Entry("app/rows", len(text), (blob_id(text),))], 4096)
+    head = replace(HEAD, roots=Roots(VERSION.id, state.id))
+    return Backup(signed(head, *HOSTS), VERSION, state, {**BACKUP.chunks, blob_id(text): text})
+
+
+def test_backups_to_one_name_lose_no_earlier_file_and_keep_none_twice(tmp_path):
+    (file := tmp_path / "notes.tar").write_text("no backup")
+    said = []
+    for text in (b"one", b"two", b"two"):
+        os.utime(file, (0, 10**9))
+        save_backup(holding(text), file, OWNER, said.append, replace=False)
+    foreign, first = tmp_path / "notes.20010909-014640.tar", tmp_path / "notes.20010909-014640-2.tar"
+    assert set(tmp_path.iterdir()) == {file, foreign, first}
+    assert [str(path) in line for path, line in zip((foreign, first), said, strict=True)] == [True, True]
+    assert foreign.read_text() == "no backup"
+    assert Backup.load(first, OWNER.address).state == holding(b"one").state
+    assert Backup.load(file, OWNER.address).state == holding(b"two").state
+
+    save_backup(holding(b"new"), file, OWNER, pytest.fail, replace=True)
+    assert set(tmp_path.iterdir()) == {file, foreign, first}
+    assert Backup.load(file, OWNER.address).state == holding(b"new").state
+
+
+def test_a_backup_that_cannot_be_written_leaves_the_earlier_one_in_its_place(file, monkeypatch):
+    def fail(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("noria.primitives.disk.files.sync_descriptor", fail)
+    with pytest.raises(OperationError, match=r"notes\.tar cannot be written"):
+        save_backup(holding(b"new"), file, OWNER, pytest.fail, replace=False)
+    assert list(file.parent.iterdir()) == [file]
+    assert Backup.load(file, OWNER.address).state == STATE

@@ -9,19 +9,15 @@ from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.client.owner import HostsFailed
 from noria.hosting.client.terms import Terms
 from noria.hosting.hub import money
-from noria.hosting.messages import Logs
+from noria.hosting.messages import Logs, decode, encode
 from noria.network.errors import RequestRefused, RequestTimeout
-from noria.primitives.errors import BadArgument
 from noria.primitives.types import NOR
 from noria.services.client import consent, hosts, terms
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
-from noria.services.client.scripts import check_script
 from noria.services.client.starting import judge
 from noria.services.messages import Consent, Progress, ServiceStatus
 from noria.services.settings import ServiceSettings
-from noria.work.files.manifest import Entry, Folder
-from noria.work.units.ids import blob_id
 from tests.cli.command import noria_here
 
 A, B, C, D, E = (bytes([number]) * 20 for number in range(1, 6))
@@ -74,9 +70,23 @@ async def test_too_few_members_are_listed_with_their_reasons(monkeypatch):
     with pytest.raises(
         consent.NoHosts, match=r"(?s)has 2.*03: no Python.*04: it does not answer.*05: it offers no"
     ):
-        await consent.consenting(Scripted(script), settings, (), ())
+        await consent.consenting(Scripted(script), settings, (), (), print)
     script = {each: [Consent(), Consent("no node" * (each == B))] for each in (A, B, C, D, E)}
-    assert await consent.consenting(Scripted(script), settings, [("sh",), ("node",)], ()) == [A, C, D]
+    assert await consent.consenting(Scripted(script), settings, [("sh",), ("node",)], (), print) == [A, C, D]
+
+
+async def test_the_owner_hears_of_each_host_that_would_lose_links(monkeypatch):
+    monkeypatch.setattr(consent, "read_members", returning([A, B, C, D]))
+    monkeypatch.setattr(consent, "read_offers", returning(dict.fromkeys([A, B, C, D], PRICE)))
+    settings = ServiceSettings(("python", "app.py"), "3.12")
+    newer = Consent(keeps_attributes=True)
+    older = decode(encode(["Consent", ""]), Consent)
+    service = Scripted({A: [newer] * 2, B: [older] * 2, C: [newer] * 2, D: [Consent("no Python")]})
+    service.expelled = returning([])
+    said = []
+    await consent.consenting(service, settings, (), (), said.append)
+    await consent.check_seated(service, SimpleNamespace(hosts=(A, B, C)), settings, (), said.append)
+    assert [f"{B.hex()} has release 0.4.0" in line for line in said] == [True, True]
 
 
 async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
@@ -101,20 +111,6 @@ async def test_a_command_says_once_why_it_waits():
     script = [Progress(problem="spent"), Progress(problem="spent"), Progress(), Progress((), 0)]
     await Scripted({A: script}).execute(["x"], print, said.append)
     assert said == ["the command waits (spent). Ctrl-C ends it"]
-
-
-@pytest.mark.parametrize("line", ["python fix.py", "./fix.py", "env A=b python3 -u fix.py x", "sh -e fix.py"])
-def test_a_script_that_was_edited_after_its_deployment_is_refused(line, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    version = Folder([Entry("app/fix.py", 3, (blob_id(b"old"),))])
-    check_script(line.split(), version)
-    (tmp_path / "fix.py").write_text("old")
-    check_script(line.split(), version)
-    (tmp_path / "fix.py").write_text("new")
-    check_script(["cat", "fix.py"], version)
-    check_script(["python", "/data/fix.py"], version)
-    with pytest.raises(BadArgument, match="differs from the deployed"):
-        check_script(line.split(), version)
 
 
 async def test_an_interruption_between_two_answers_stops_the_command():

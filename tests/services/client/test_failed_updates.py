@@ -17,6 +17,7 @@ from noria.services.client.hosts import Standing
 from noria.services.client.starting import Failure, await_serving
 from noria.services.messages import ServiceStatus
 from noria.services.settings import ServiceSettings
+from noria.work.files.manifest import Entry, Folder
 
 LEADER = bytes(20)
 APP = SimpleNamespace(is_frozen=False, term=SimpleNamespace(members=(LEADER,)))
@@ -97,6 +98,6 @@ async def test_the_last_words_say_what_serves(before, failures, back, words, mon
     service._hosts.standing.return_value = standing(**before)
     service._request = AsyncMock(return_value=404)
     settings = ServiceSettings(("serve",), "3.12")
-    previous, new = (hosted_service._Version(Mock(), {}, settings) for _ in range(2))
+    previous, new = (hosted_service._Version(Folder([Entry(name, 0, ())]), {}, settings) for name in "ab")
     with pytest.raises(OperationError, match=words):
         await service._replace(previous, new, Basis(), Mock(), check="/health")

@@ -160,7 +160,7 @@ async def test_a_service_that_answers_late_is_not_closed_while_its_server_runs(h
 async def test_a_restore_keeps_the_named_miners_and_does_not_guess_the_visitors(
     hosted, monkeypatch, first, last, visitors
 ):
-    async def consenting(_hosts, _settings, _foreign, named, _seated):
+    async def consenting(_hosts, _settings, _foreign, named, _report, _seated):
         return named or [*HOSTS, bytes(20)]
 
     @asynccontextmanager

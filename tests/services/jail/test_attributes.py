@@ -5,6 +5,7 @@ import os
 import sys
 import time
 from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import given
@@ -21,6 +22,7 @@ from noria.services.attributes import (
     plain_entries,
     read_attributes,
 )
+from noria.services.client.hidden import hidden_files
 from noria.services.jail.data import lay_out, scan
 from noria.work.files import manifest
 from noria.work.files.manifest import Entry
@@ -243,3 +245,15 @@ def test_any_attributes_are_refused_by_name_or_stay_inside(attributes):
     with suppress(InvalidAttributes):
         for path in filter(None, read_attributes(state, store.__getitem__)):
             assert os.path.normpath(f"/data/{path}") == f"/data/{path}"
+
+
+async def test_the_owner_learns_which_of_its_files_a_link_hides(tmp_path):
+    store = Store()
+    for name in ("static", "settings.py"):
+        (tmp_path / name).symlink_to("elsewhere")
+    owner = AsyncMock()
+    owner.folder.return_value = store.scan(tmp_path, store.version({}))
+    owner.reader.return_value = store.__getitem__
+    owner.hidden.return_value = ["changed"]
+    version = store.version(dict.fromkeys(["static/a/b.css", "static.py", "settings.py"], b""))
+    assert await hidden_files(owner, version, Mock()) == ["changed", "settings.py", "static/a/b.css"]

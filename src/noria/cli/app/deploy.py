@@ -126,7 +126,7 @@ async def rollback(
     """Return to an earlier version, and keep the state.
 
     The old code gets a new number, so a second rollback undoes the first. A service keeps the stricter
-    of the two versions' visitors.
+    of the two versions' visitors, and passes over versions that have failed, unless --to names one.
     """
     key = keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:

@@ -47,20 +47,21 @@ async def top_up(
 async def backup(
     *,
     name: NameArgument,
-    file: Annotated[Path, typer.Argument(dir_okay=False, help="The tar file to write or replace.")],
+    file: Annotated[Path, typer.Argument(dir_okay=False, help="The tar file to write.")],
     source: Annotated[
         str | None,
         typer.Option(
             "--from-host", metavar="HOST", help="Save the data that a service's former host has set aside."
         ),
     ] = None,
+    replace: Annotated[bool, typer.Option("--replace", help="Do not keep an earlier FILE.")] = False,
     node: NodeOption = None,
     keys: KeyOptions,
 ) -> Output:
     """Save the code and the state in a file that only you can read.
 
     It checks every byte against the hosts' signatures. One host is enough, and the application may be frozen.
-    A service takes a fresh copy first.
+    A service takes a fresh copy first. An earlier FILE with other content stays, with its date in its name.
     """
     if file.suffix != ".tar":
         raise BadArgument(f"{file} must end with .tar, so that it replaces no other kind of file")
@@ -69,9 +70,9 @@ async def backup(
     key = keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
         if host:
-            saved = await HostedService(hosted).backup_from(host, file)
+            saved = await HostedService(hosted).backup_from(host, file, replace=replace)
         else:
-            saved = await (await by_kind(hosted)).backup(file)
+            saved = await (await by_kind(hosted)).backup(file, replace=replace)
     time = saved.certificate.head.time
     size = saved.state.size
     text = f"{file} holds {name} as of {format_time(time)}, with {size:,} bytes of state"

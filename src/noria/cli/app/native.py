@@ -17,6 +17,7 @@ from noria.primitives.errors import BadArgument
 from noria.primitives.text import one_line
 from noria.primitives.times import format_duration, format_time
 from noria.primitives.types import Address
+from noria.services.attributes import LOSES_ATTRIBUTES
 from noria.services.client.hosts import Standing
 from noria.services.client.packing import Wishes
 from noria.services.settings import VISITORS
@@ -155,7 +156,7 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
             ("copy", f"{age} old" if status.copied_at else "none since this host has started"),
         ]
         if status.skipped:
-            rows.append(("not copied", f"{', '.join(status.skipped)} (only plain files and folders are)"))
+            rows.append(("not copied", ", ".join(status.skipped)))
     if standing.stopped_until:
         span = f"for a closing or a restore, until about {format_time(min(standing.stopped_until, 1 << 36))}"
         rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))
@@ -163,6 +164,8 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
         address = checksum_address(host)
         if host != standing.leader and host in standing.app.hosts and not each.is_ready:
             rows.append(("not ready", f"{address} cannot take over now: {each.reason or each.phase}"))
+        if host in standing.app.hosts and not each.keeps_attributes:
+            rows.append(("older host", f"{address} {LOSES_ATTRIBUTES}"))
     rows += set_aside_rows(standing)
     for host in expelled:
         rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))

@@ -12,6 +12,7 @@ from typing import Final, Self
 
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.backup_files import save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import Command, Terminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
@@ -266,14 +267,13 @@ class HostedApp:
         """Add wei to the escrow. The application may be anybody's."""
         return await self.lease.top_up(amount)
 
-    async def backup(self, file: Path) -> Backup:
-        """Save the code and the state in a file that only this user can read."""
+    async def backup(self, file: Path, *, replace: bool = False) -> Backup:
+        """Save the code and the state in a file that only this user can read, as `save_backup` does."""
         owner = self.owner(await self.lease.read())
         survey = await owner.survey()
         saved = await owner.backup(survey)
         self._warn_of_lone_host(survey)
-        with writing(file):
-            saved.save(file, self.key)
+        save_backup(saved, file, self.key, self.report, replace=replace)
         return saved
 
     async def close(self, *, force: bool = False, flush: Flush | None = None) -> Closing:

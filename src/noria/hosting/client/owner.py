@@ -113,9 +113,9 @@ class Owner:
         version = await self.folder(update.root)
         return list(Settings.of(version, await self.reader(version, SETTINGS)).variables)
 
-    async def reader(self, version: Folder, path: str) -> Read:
-        """Download one file of a version, and return a function that gives its chunks."""
-        ids = [chunk for entry in version.entries if entry.path == path for chunk in entry.chunks]
+    async def reader(self, folder: Folder, *paths: str) -> Read:
+        """Download some files of a folder, and return a function that gives their chunks."""
+        ids = [chunk for entry in folder.entries if entry.path in paths for chunk in entry.chunks]
         return (await self._download(ids)).__getitem__
 
     async def chunks_of(self, host: Address, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:

@@ -14,6 +14,7 @@ from noria.hosting.hub.views import App, read_offers
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.types import Address
+from noria.services.attributes import LOSES_ATTRIBUTES
 from noria.services.client.hosts import ServiceHosts
 from noria.services.messages import AskConsent, Consent
 from noria.services.settings import ServiceSettings
@@ -30,6 +31,7 @@ async def consenting(
     settings: ServiceSettings,
     foreign: Commands,
     named: Sequence[Address],
+    report: Say,
     seated: Sequence[Address] = (),
 ) -> list[Address]:
     """Return the members that consent, among the `named` if there are any. Raise `NoHosts` below three.
@@ -42,7 +44,7 @@ async def consenting(
     offers = await read_offers(hosts.access)
     reasons = {each: "it is no member's miner" for each in named if each not in members}
     asked = [each for each in named or members if each not in reasons]
-    refusals, faults = await _ask(hosts, asked, settings, foreign)
+    refusals, faults, older = await _ask(hosts, asked, settings, foreign)
     for each in asked:
         if each not in offers and each not in seated:
             reasons[each] = "it offers no hosting now: its owner can start it with --native --hosting"
@@ -58,7 +60,9 @@ async def consenting(
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
-    return sorted(found[:ALLOWED_MAX])
+    chosen = sorted(found[:ALLOWED_MAX])
+    _warn_of_older(older.intersection(chosen), report)
+    return chosen
 
 
 async def check_seated(
@@ -67,7 +71,7 @@ async def check_seated(
     """Raise `NoHosts` if a host of an open service could not run a new version."""
     expelled = await hosts.expelled(app)
     members = [host for host in app.hosts if host not in expelled]
-    refusals, faults = await _ask(hosts, members, settings, foreign)
+    refusals, faults, older = await _ask(hosts, members, settings, foreign)
     if refusals:
         raise NoHosts(
             f"not all hosts can run this version, so nothing has changed: {_listed(refusals)}. "
@@ -75,21 +79,29 @@ async def check_seated(
         )
     if faults:
         report(f"warning: these hosts may be unable to take over: {_listed(faults)}")
+    _warn_of_older(older, report)
 
 
 async def _ask(
     hosts: ServiceHosts, miners: Sequence[Address], settings: ServiceSettings, foreign: Commands
-) -> tuple[dict[Address, str], dict[Address, str]]:
-    """Return the miners' refusals, and the faults of those that do not answer."""
+) -> tuple[dict[Address, str], dict[Address, str], set[Address]]:
+    """Return the miners' refusals, the faults of those that do not answer, and those of release 0.4.0."""
     questions = [AskConsent(replace(settings, command=command)) for command in foreign]
     refusals: dict[Address, str] = {}
     faults: dict[Address, str] = {}
+    older: set[Address] = set()
     for question in questions or [AskConsent(settings, has_command=True)]:
         left = [each for each in miners if each not in refusals and each not in faults]
         answers, failed = await hosts.ask_all(left, question, Consent)
         refusals |= {each: answer.refusal for each, answer in answers.items() if answer.refusal}
         faults |= failed
-    return refusals, faults
+        older |= {each for each, answer in answers.items() if not answer.keeps_attributes}
+    return refusals, faults, older
+
+
+def _warn_of_older(miners: set[Address], report: Say) -> None:
+    for miner in sorted(miners):
+        report(f"warning: {checksum_address(miner)} {LOSES_ATTRIBUTES}. Its owner can upgrade it")
 
 
 def _listed(reasons: Mapping[Address, str]) -> str:

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from noria.client.providers.rpc_access import RpcAccess
+from noria.hosting.client.backup_files import save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.hosted_app import Closing, HostedApp, Installed, ShowLog
@@ -26,18 +27,19 @@ from noria.hosting.messages import GetLogs, Logs
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
-from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 from noria.services.client.checking import request_status
 from noria.services.client.consent import Commands, check_seated, consenting
+from noria.services.client.hidden import hidden_files
+from noria.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.services.client.hosts import ServiceHosts
 from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.scripts import check_script
 from noria.services.client.set_aside import SetAsideSaver, fetch_set_aside, list_set_aside, save_here
-from noria.services.client.starting import ENDS_MAX, await_serving, judge_check
+from noria.services.client.starting import await_serving, judge_check
 from noria.services.client.stopping import Stopping, warn_of_age
 from noria.services.client.terms import check_terms, promise
 from noria.services.messages import Progress
@@ -167,9 +169,11 @@ class HostedService:
         return await self._replace(previous, new, basis, show_log, check=packed.check)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
-        """Install an earlier version again, with the stricter of its visitors and the present ones."""
+        """Install what `choose_earlier` picks, with the stricter of its visitors and the present ones."""
         owner = self._hosted.owner(app := await self._lease.read())
         survey = await self._hosted.known_survey(app)
+        if survey.update:
+            to = await choose_earlier(survey.update, owner.versions(survey), to, owner.folder, self._report)
         wanted = await self._version(app, self._hosted.earlier_version(owner, survey, to))
         assert survey.update
         present = await self._version(app, survey.update)
@@ -190,7 +194,8 @@ class HostedService:
                 version = self._no_wider(version, await self._version(old, survey.update))
             else:
                 version = self._private(version, "no two hosts tell who may visit")
-            allowed = await consenting(self._hosts, settings, (), terms.allowed() or old.allowed, old.hosts)
+            named = terms.allowed() or old.allowed
+            allowed = await consenting(self._hosts, settings, (), named, self._report, old.hosts)
             await self._lease.quote(old.price, allowed)
             basis, last = await self._redraw(old, survey, terms, allowed, force=force)
             # The contract knows no versions, so nobody can refuse the new draw after another update.
@@ -201,15 +206,15 @@ class HostedService:
         await self._hosted.await_final_draw(at_once)
         return await self._replace(None, version, basis, show_log, backup.state)
 
-    async def backup(self, file: Path) -> Backup:
+    async def backup(self, file: Path, *, replace: bool = False) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
         self._report("taking a fresh copy")
         if problem := standing.copy_obstacle or await self._hosts.take_copy():
             await warn_of_age(self._hosted, standing, problem)
-        return await self._hosted.backup(file)
+        return await self._hosted.backup(file, replace=replace)
 
-    async def backup_from(self, host: Address, file: Path) -> Backup:
+    async def backup_from(self, host: Address, file: Path, *, replace: bool = False) -> Backup:
         """Save the data that a former leader has set aside. `restore` accepts the file.
 
         What it had set aside before that goes into the current folder.
@@ -217,8 +222,7 @@ class HostedService:
         owner = self._hosted.owner(await self._lease.read())
         newest, *earlier = await list_set_aside(self._hosts, host)
         saved = await fetch_set_aside(owner, host, newest, self._report)
-        with writing(file):
-            saved.save(file, self._hosted.key)
+        save_backup(saved, file, self._hosted.key, self._report, replace=replace)
         await save_here(self._hosted, owner.app, host, earlier)
         return saved
 
@@ -241,7 +245,7 @@ class HostedService:
         """Do what `ServiceHosts.execute` describes, unless `check_script` refuses."""
         owner = self._hosted.owner(await self._lease.read())
         if update := (await self._hosted.known_survey(owner.app)).update:
-            check_script(words, await owner.folder(update.root))
+            check_script(words, await owner.folder(update.root), self._report)
         return await self._hosts.execute(words, show, self._report)
 
     # ------------------------------------------------------------ versions
@@ -249,7 +253,7 @@ class HostedService:
     async def _open(self, terms: Terms, settings: ServiceSettings, foreign: Commands) -> None:
         terms.budget_wei(self.name, "500 NOR")
         await self._lease.await_enrolment()
-        allowed = await consenting(self._hosts, settings, foreign, terms.allowed())
+        allowed = await consenting(self._hosts, settings, foreign, terms.allowed(), self._report)
         budget, price, use = await check_terms(terms, self._lease, allowed)
         rent = exact_amount(money.daily_rent(price))
         self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
@@ -293,11 +297,13 @@ class HostedService:
     ) -> Serving:
         """Install a version, and `previous` again if the new one is to blame for a failure."""
         status = (await self._hosts.standing()).running if previous else None
-        if status and not status.has_served and (status.phase == "stopped" or status.restarts >= ENDS_MAX):
+        replaces_failure = False
+        if status and has_failed(status):
             previous = None  # It has never served either.
+            replaces_failure = status.version == basis.number
         owner = self._hosted.owner(await self._lease.read())
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
-        installed = await self._install(new, basis, show_log, state)
+        installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
         failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
         if failure is None:
             hidden = await self._warn_of_hidden(new.folder)
@@ -327,7 +333,7 @@ class HostedService:
         """Install the previous code after a failure, and say what serves then."""
         see = f"see `noria app status {self.name}`"
         try:
-            number = (await self._install(previous, failed, show_log)).version
+            number = (await self._install(previous, failed, show_log, replaces_failure=True)).version
         except Error as error:
             return f"It may still be installed, because the return has failed ({error}): {see}"
         if again := await await_serving(self._hosts, number, self._request, "", self._report):
@@ -345,7 +351,7 @@ class HostedService:
         if not (confirmed := (await owner.survey()).confirmed):
             self._report("warning: no host tells whether files that the server has changed hide yours")
             return []
-        if hidden := await owner.hidden(version, confirmed):
+        if hidden := await hidden_files(owner, version, confirmed):
             self._report(
                 f"warning: the server has changed or deleted these files, so it does not see yours: "
                 f"{', '.join(hidden)}. To replace one, deploy it under another name, and run "
@@ -354,10 +360,17 @@ class HostedService:
         return hidden
 
     async def _install(
-        self, version: _Version, basis: Basis, show_log: ShowLog, state: Folder | None = None
+        self,
+        version: _Version,
+        basis: Basis,
+        show_log: ShowLog,
+        state: Folder | None = None,
+        *,
+        replaces_failure: bool,
     ) -> Installed:
+        folder = noting_failure(version.folder, basis.number if replaces_failure else 0)
         return await self._hosted.install(
-            version.folder, version.chunks, False, show_log, state, basis=basis, is_native=True
+            folder, version.chunks, False, show_log, state, basis=basis, is_native=True
         )
 
     async def _show_log(self, marks: Mapping[Address, Logs], show_log: ShowLog) -> None:

@@ -1,33 +1,180 @@
-"""Notices a command that would run another script than the one that its owner has at hand."""
+"""Notices a command that would run other code than its owner has at hand.
+
+A service runs the deployed files. A command is refused if its script differs in the current folder, or a
+module that Python would import from there. What else a script loads cannot be known without running it, so a
+changed source file that it only mentions gets a warning.
+"""
 
 from __future__ import annotations
 
-import os
+import ast
+import posixpath
 import re
-from collections.abc import Sequence
+import warnings
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from noria.hosting.client.first_version import Say
 from noria.hosting.version import FILES
 from noria.primitives.errors import BadArgument
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import blob_id
 
+SOURCE_BYTES_MAX: Final = 1 << 20
+"""A larger file is compared, but not searched for imports."""
+NAMED_MAX: Final = 5
+SOURCE_SUFFIXES: Final = (".py", ".sh", ".r", ".js", ".mjs", ".cjs", ".ts", ".pl", ".pm", ".rb", ".jl")
+_PYTHON: Final = re.compile(r"python[\d.]*")
 _BEFORE_SCRIPT: Final = re.compile(r"(?s)env|\w+=.*|-.*|python[\d.]*|(ba)?sh|Rscript|node|perl|ruby|julia")
+_WORD: Final = re.compile(r"[\w./-]+")
 
 
-def check_script(words: Sequence[str], version: Folder) -> None:
-    """Raise `BadArgument` if the current folder has a command's script in another form than `version`."""
-    script = next((word for word in words if not _BEFORE_SCRIPT.fullmatch(word)), "")
-    path = FILES + os.path.normpath(script)
-    deployed = next((entry for entry in version.entries if entry.path == path), None)
-    if deployed is None:
+@dataclass(frozen=True, slots=True)
+class _References:
+    """The files that some code imports, and those whose names it contains."""
+
+    imported: frozenset[str] = frozenset()
+    mentioned: frozenset[str] = frozenset()
+
+
+def check_script(words: Sequence[str], version: Folder, report: Say) -> None:
+    """Raise `BadArgument` if the current folder has a command's code in another form than `version`."""
+    at = next((at for at, word in enumerate(words) if not _BEFORE_SCRIPT.fullmatch(word)), None)
+    # Code for -c may itself look like a variable's assignment.
+    if "-c" in words[:at][:-1]:
+        at = words.index("-c") + 1
+    if at is None:
         return
-    with suppress(OSError), Path(script).open("rb") as file:
-        chunks = iter(lambda: file.read(version.chunk_bytes), b"")
-        if tuple(map(blob_id, chunks)) != tuple(deployed.chunks):
-            raise BadArgument(
-                f"your {script} differs from the deployed one, which is what a service runs: deploy again "
-                f"first, or name the deployed one as /data/{os.path.normpath(script)}"
-            )
+    script = words[at]
+    option = words[at - 1] if at else ""
+    is_python = any(map(_PYTHON.fullmatch, words[:at]))
+    path = posixpath.normpath(script)
+    is_file = not (option == "-c" or (is_python and option == "-m"))
+    project = _LocalCode(version, posixpath.dirname(path) if is_file else "")
+    if is_file:
+        start = _References(frozenset({path} & project.deployed.keys()))
+    elif option == "-m":
+        start = _References(frozenset(project.module_files(f"{script}.__main__", "")))
+    else:
+        start = project.search(script.encode(errors="replace"), "", is_python=is_python)
+
+    imported = _reached(start.imported, lambda file: project.references(file).imported)
+    if changed := sorted(filter(project.differs, imported)):
+        other_way = f", or name the deployed script as /data/{path}" * is_file
+        raise BadArgument(
+            f"your code in {_listed(changed)} differs from the deployed code, which is what a service runs: "
+            f"deploy again first{other_way}"
+        )
+    used = _reached(imported | start.mentioned, project.all_references)
+    if changed := sorted(filter(project.differs, used)):
+        report(f"warning: you have changed {_listed(changed)}, but the command can only use what is deployed")
+
+
+class _LocalCode:
+    """The current folder beside a version. Python seeks modules in `root`, which is the script's folder."""
+
+    def __init__(self, version: Folder, root: str) -> None:
+        own = (entry for entry in version.entries if entry.path.startswith(FILES))
+        self.deployed = {entry.path.removeprefix(FILES): entry for entry in own}
+        self._chunk_bytes = version.chunk_bytes
+        self._root = root
+        self._references: dict[str, _References] = {}
+        self._sources = defaultdict[str, set[str]](set)
+        for path in self.deployed:
+            if path.lower().endswith(SOURCE_SUFFIXES):
+                self._sources[posixpath.basename(path)].add(path)
+
+    def differs(self, path: str) -> bool:
+        """Return whether a file is here, and is not the deployed one."""
+        with suppress(OSError):
+            if Path(path).is_file():
+                with Path(path).open("rb") as file:
+                    chunks = tuple(map(blob_id, iter(lambda: file.read(self._chunk_bytes), b"")))
+                return path not in self.deployed or chunks != self.deployed[path].chunks
+        return False
+
+    def references(self, path: str) -> _References:
+        """Return those of a file. One that is not here has none."""
+        if path not in self._references:
+            source = b""
+            with suppress(OSError):
+                if Path(path).is_file() and Path(path).stat().st_size <= SOURCE_BYTES_MAX:
+                    source = Path(path).read_bytes()
+            is_python = path.endswith(".py") or re.match(rb"#!.*python", source) is not None
+            self._references[path] = self.search(source, posixpath.dirname(path), is_python=is_python)
+        return self._references[path]
+
+    def all_references(self, path: str) -> frozenset[str]:
+        """Return both kinds."""
+        found = self.references(path)
+        return found.imported | found.mentioned
+
+    def search(self, source: bytes, folder: str, *, is_python: bool) -> _References:
+        """Return the references of code that lies in `folder`."""
+        if not is_python:
+            return _References(mentioned=frozenset(self._mentions(source.decode(errors="replace"), folder)))
+        try:
+            with warnings.catch_warnings(action="ignore"):
+                tree = ast.parse(source)
+        except (SyntaxError, ValueError, RecursionError, MemoryError):
+            return self.search(source, folder, is_python=False)
+        imported = set[str]()
+        mentioned = set[str]()
+        for node in ast.walk(tree):
+            match node:
+                case ast.Import(names):
+                    imported.update(*(self._absolute(each.name) for each in names))
+                case ast.ImportFrom(module, names, level):
+                    package = posixpath.join(folder, *[".."] * (level - 1))
+                    # Each name may be a module too.
+                    for name in (f"{module or ''}.{each.name}" for each in names):
+                        files = self.module_files(name, package) if level else self._absolute(name)
+                        imported.update(files)
+                # Prose, such as a docstring, loads nothing.
+                case ast.Constant(str(text)) if "\n" not in text:
+                    mentioned.update(self._mentions(text, folder))
+        return _References(frozenset(imported), frozenset(mentioned))
+
+    def module_files(self, name: str, folder: str) -> Iterator[str]:
+        """Yield the files that Python runs to import a dotted name from a folder, as far as they exist."""
+        for part in filter(None, name.split(".")):
+            folder = posixpath.normpath(posixpath.join(folder, part))
+            for path in (f"{folder}/__init__.py", f"{folder}.py"):
+                with suppress(OSError):
+                    if not path.startswith(("../", "/")) and Path(path).is_file():
+                        yield path
+                        break
+
+    def _absolute(self, name: str) -> list[str]:
+        """Also seek in the project's folder, which a script in a subfolder often adds to its path."""
+        return list(self.module_files(name, self._root)) or list(self.module_files(name, ""))
+
+    def _mentions(self, text: str, folder: str) -> Iterator[str]:
+        """Yield the deployed sources that a text names, as ``load.R``, ``./helper`` or ``site.settings``."""
+        for word in set(_WORD.findall(text)):
+            yield from self._sources.get(posixpath.basename(word), ())
+            if word.startswith(("./", "../")):
+                start = posixpath.normpath(posixpath.join(folder, word))
+                yield from self.deployed.keys() & {start + suffix for suffix in SOURCE_SUFFIXES}
+            elif "." in word:
+                module = word.replace(".", "/")
+                yield from self.deployed.keys() & {f"{module}.py", f"{module}/__init__.py"}
+
+
+def _reached(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -> set[str]:
+    reached = set(starts)
+    pending = list(reached)
+    while pending:
+        new = set(following(pending.pop())) - reached
+        reached |= new
+        pending += new
+    return reached
+
+
+def _listed(paths: Sequence[str]) -> str:
+    rest = len(paths) - NAMED_MAX
+    return ", ".join(paths[:NAMED_MAX]) + f" and {rest:,} more files" * (rest > 0)

@@ -180,7 +180,7 @@ class Copier:
             found = await self._data.scan()
         skipped = tuple(ascii(path)[1:-1][:TEXT_MAX] for path in found.skipped[:SKIPPED_MAX])
         if skipped and skipped != self.skipped:
-            self._log.remark(f"only plain files and folders are copied, and not: {', '.join(skipped)}")
+            self._log.remark(f"a copy leaves out {', '.join(skipped)}")
         self.skipped = skipped
         found = replace(found, state=await self._with_stop(found.state, await self._stop_time(stop_seconds)))
         state = found.state.id

@@ -109,7 +109,8 @@ class Services:
             app = app_id(call.name)
             if isinstance(call.body, wire.AskConsent) and caller:
                 with self._places.take(request.peer, None):
-                    return encode(wire.Consent(await self._refusal(app, caller, call.body)))
+                    refusal = await self._refusal(app, caller, call.body)
+                    return encode(wire.Consent(refusal, keeps_attributes=True))
             replica = self._host.replicas.get(app)
             if replica is None or (service := self._service_of(replica)) is None:
                 # A problem can name this machine's files.

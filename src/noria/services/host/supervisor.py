@@ -157,6 +157,7 @@ class Supervisor:
             has_data=self.data.origin is not None,
             term=self._leaders.term,
             former_leaders=self._leaders.former,
+            keeps_attributes=True,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:
