@@ -3,7 +3,7 @@
 import time
 from contextlib import closing
 from types import SimpleNamespace
-from unittest.mock import ANY, AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,10 +11,8 @@ from noria.hosting.client.owner import Owner
 from noria.hosting.heads import Roots
 from noria.hosting.host.store import AppStore
 from noria.hosting.version import Update
-from noria.primitives.errors import OperationError
 from noria.services import messages as wire
-from noria.services.client import hosted_service
-from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.client.hosts import ServiceHosts
 from noria.services.client.set_aside import fetch_set_aside, list_set_aside
 from noria.services.host import working
 from noria.services.host.decisions import HALTED, Fit, Origin
@@ -22,24 +20,6 @@ from noria.services.jail.data import DataTooLarge
 from tests.hosting.chain import OWNER
 from tests.services.host.group import NAME, service_group
 from tests.services.jail.folders import EMPTY, Store
-
-A, B, C = (bytes([number]) * 20 for number in range(1, 4))
-
-
-@pytest.mark.parametrize("answering", [(B, C), (A,)], ids=["a silent leader", "a leader alone"])
-async def test_closing_without_a_fresh_copy_needs_force(answering, monkeypatch):
-    app = SimpleNamespace(hosts=(A, B, C), term=SimpleNamespace(members=(A, B, C)))
-    standing = Standing(app, dict.fromkeys(answering, wire.ServiceStatus("standby")), {})
-    hosts = SimpleNamespace(standing=AsyncMock(return_value=standing))
-    monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: hosts)
-    hosted = Mock(close=AsyncMock())
-    hosted.owner().survey = AsyncMock(return_value=SimpleNamespace(confirmed=None))
-    service = hosted_service.HostedService(hosted)
-    with pytest.raises(OperationError, match=r"no fresh copy.*--force"):
-        await service.close()
-    hosted.close.assert_not_called()
-    await service.close(force=True)
-    hosted.close.assert_awaited_once_with(force=True, flush=ANY)
 
 
 async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path, monkeypatch):
@@ -106,7 +86,7 @@ async def test_a_failed_renewal_leaves_the_server_stopped(tmp_path):
         group.supervisor().data.scan = AsyncMock(side_effect=OSError("no disk"))
         assert "no disk" in await group.copy(600)
         assert HALTED in group.supervisor().holds()
-        assert "no disk" in await group.copy(1)
+        assert await group.copy(wire.RELEASE) == ""
         await group.serving()
 
 

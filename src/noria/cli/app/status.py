@@ -184,7 +184,10 @@ async def _ask_closed(
     links: Links, record: App, keys: KeyOptions
 ) -> tuple[list[tuple[str, str]], dict[str, object] | None]:
     """Ask for the data that the hosts of a closed service still keep. Only named hosts can have had one."""
-    if record.allowed:
+    if not record.allowed:
+        return [], None
+    survey = await Owner(links, record).survey()
+    if survey.is_native or not survey.shown:
         with suppress(WalletError):
             standing = await ServiceHosts(links, keys.key(), record.name).standing(with_former=True)
             return set_aside_rows(standing), service_fields(standing, [])
