@@ -15,6 +15,7 @@ from msgspec import Meta
 from noria.hosting.heads import Host, Number, Word
 from noria.hosting.links import Links
 from noria.network.config import MEBIBYTE
+from noria.services.binaries import BINARIES_MAX, Binary
 from noria.services.protocol import BATCH_BYTES_MAX, service_protocol
 from noria.services.settings import Command, ServiceSettings
 
@@ -43,6 +44,8 @@ class AskConsent(_Message, frozen=True):
     settings: ServiceSettings
     has_command: bool = False
     """Whether the version or its packages bring the command, so that the machine need not have it."""
+    binaries: Annotated[tuple[Binary, ...], Meta(max_length=BINARIES_MAX)] = ()
+    """What the machine must be able to run. Release 0.4.0 ignores these."""
 
 
 class Consent(_Message, frozen=True):
@@ -50,6 +53,20 @@ class Consent(_Message, frozen=True):
 
     refusal: _Text = ""
     keeps_attributes: bool = False
+
+
+class TryPackages(_Message, frozen=True):
+    """A would-be owner that has the consent: install these packages. The answer is `PackagesTried`."""
+
+    settings: ServiceSettings
+
+
+class PackagesTried(_Message, frozen=True):
+    """Unless it `is_done` or has a `problem`, ask again. The `note` says what is being installed."""
+
+    is_done: bool
+    problem: _Text = ""
+    note: _Text = ""
 
 
 class GetService(_Message, frozen=True):
@@ -224,7 +241,9 @@ class Left(Aside, frozen=True):
     earlier: Annotated[tuple[Aside, ...], Meta(max_length=EARLIER_MAX)] = ()
 
 
-ServiceBody: TypeAlias = AskConsent | GetService | Push | Pull | Exec | TakeCopy | Prepare | GetLeft
+ServiceBody: TypeAlias = (
+    AskConsent | TryPackages | GetService | Push | Pull | Exec | TakeCopy | Prepare | GetLeft
+)
 
 
 class ServiceCall(_Message, frozen=True):

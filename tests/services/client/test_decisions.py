@@ -12,6 +12,7 @@ from noria.hosting.hub import money
 from noria.hosting.messages import Logs, decode, encode
 from noria.network.errors import RequestRefused, RequestTimeout
 from noria.primitives.types import NOR
+from noria.services.binaries import Binary, Build
 from noria.services.client import consent, hosts, terms
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.logs import lines_of
@@ -89,6 +90,18 @@ async def test_the_owner_hears_of_each_host_that_would_lose_links(monkeypatch):
     assert [f"{B.hex()} has release 0.4.0" in line for line in said] == [True, True]
 
 
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_the_owner_is_told_if_a_host_cannot_judge_a_compiled_server(is_older):
+    hosts = Scripted({A: [Consent(keeps_attributes=not is_older)]})
+    hosts.expelled = returning([])
+    binaries = (Binary("server", (Build("Linux", "x86_64"),)),)
+    said = []
+    settings = ServiceSettings(("./server",), "3.12")
+    await consent.check_seated(hosts, SimpleNamespace(hosts=[A]), settings, (), said.append, binaries)
+    assert [question.binaries for question in hosts.asked] == [binaries]
+    assert any("whether they can run server" in line for line in said) == is_older
+
+
 async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
     monkeypatch.setattr(hosts, "PAUSE_SECONDS", 0)
     lost = RequestTimeout("lost")
@@ -155,6 +168,7 @@ def test_a_log_has_whole_lines_in_their_order():
         ("app.py --visitors public", "need --native"),
         ("-- streamlit run app.py", "a command needs --native"),
         ("--native --visitors all -- app.py", "owner, members or public"),
+        ("--native --check health -- app.py", "a path such as /health"),
         ("--native --every 1h -- app.py", "a period and a command"),
         ("--native --every=often app.py -- app.py", "not a duration"),
     ],

@@ -14,6 +14,7 @@ from noria.node.devnet.layout import load_network
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 from tests.node.networks import wait_for
+from tests.services.builds import OTHER, elf
 
 pytestmark = pytest.mark.long
 SERVER = """
@@ -50,6 +51,7 @@ def network(tmp_path, monkeypatch):
     require_jail()
     for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
         monkeypatch.setenv(name, str(tmp_path / name))
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
     folder = tmp_path / "NORIA_NODE"
     try:
         says("network", "up", "--native", "--nodes", "3", "--units", "1", "--dir", folder)
@@ -94,6 +96,10 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     refusal = fails(*new, "--budget", "2000 NOR", "--", "no-such-server")
     assert refusal.count("has no command 'no-such-server'") == 3
     assert "pass --visitors owner" in fails(*new, "--budget", "2000 NOR", "--", "jupyter", "lab")
+    Path("server").write_bytes(elf(OTHER))
+    assert f"server is for Linux on {OTHER}" in fails(*new, "--budget", "2000 NOR", "--", "./server")
+    no_wheel = fails(*new, "--budget", "2000 NOR", "--packages", "only-for-mac==1", *COMMAND)
+    assert "pip cannot install only-for-mac==1" in no_wheel
     assert "no applications" in says("app", "list")
 
     first = json.loads(says(*new, "--budget", "2000 NOR", "--json", *COMMAND))

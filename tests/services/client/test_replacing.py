@@ -85,6 +85,7 @@ def packed():
         visitors=None,
         gives_shell=False,
         foreign=(),
+        binaries=(),
         check="",
     )
 

@@ -43,6 +43,9 @@ async def test_the_door_admits_only_those_whom_the_version_names(tmp_path):
         with pytest.raises(RequestRefused, match="may not ask"):
             await group.call(wire.GetService(), wire.ServiceStatus, key=STRANGER)
 
+        trial = wire.TryPackages(settings_of(packages=("six==1",)))
+        assert "not a member" in (await group.call(trial, wire.PackagesTried, key=STRANGER)).problem
+
         await group.vouch(STRANGER, True)
         await asyncio.sleep(FAST.membership)
         assert (await group.call(wire.GetService(), wire.ServiceStatus, key=STRANGER)).port == 8000

@@ -101,6 +101,15 @@ class NativeOptions:
             rich_help_panel=PANEL,
         ),
     ] = None
+    node_modules: Annotated[
+        bool | None,
+        typer.Option(
+            "--node-modules/--no-node-modules",
+            help="Send node_modules.",
+            show_default="if a command runs Node",
+            rich_help_panel=PANEL,
+        ),
+    ] = None
     every: Annotated[
         list[str] | None,
         typer.Option(
@@ -115,7 +124,8 @@ class NativeOptions:
         if not self.native:
             if self != NativeOptions():
                 raise BadArgument(
-                    "--visitors, --port, --check, --cores, --memory, --packages and --every need --native"
+                    "--visitors, --port, --check, --cores, --memory, --packages, --node-modules "
+                    "and --every need --native"
                 )
             if len(words) > 1:
                 raise BadArgument("name one script, folder or .wasm file; a command needs --native")
@@ -138,6 +148,7 @@ class NativeOptions:
             self.packages or (),
             list(zip(periods, every[1::2], strict=True)),
             self.check or "",
+            self.node_modules,
         )
 
 

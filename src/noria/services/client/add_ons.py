@@ -53,8 +53,8 @@ def add_ons(files: Mapping[str, bytes], *, brings_node: bool) -> list[Binary]:
                 builds[user][path] = files[path]
         elif path.endswith(".node"):
             builds[name][path] = files[path]
-    found = (linux_binary(builds[name], is_add_on=True) for name in sorted(builds))
-    return [_for_any_node(each) if brings_node else each for each in found if each]
+    binaries = (linux_binary(builds[name], is_add_on=True) for name in sorted(builds))
+    return [_for_any_node(each) if brings_node else each for each in binaries if each]
 
 
 def _for_any_node(binary: Binary) -> Binary:

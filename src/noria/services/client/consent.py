@@ -15,11 +15,13 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.types import Address
 from noria.services.attributes import LOSES_ATTRIBUTES
+from noria.services.binaries import Binary
 from noria.services.client.hosts import ServiceHosts
 from noria.services.messages import AskConsent, Consent
 from noria.services.settings import ServiceSettings
 
 Commands = Sequence[tuple[str, ...]]
+Binaries = tuple[Binary, ...]
 
 
 class NoHosts(Error):
@@ -33,10 +35,12 @@ async def consenting(
     named: Sequence[Address],
     report: Say,
     seated: Sequence[Address] = (),
+    binaries: Binaries = (),
 ) -> list[Address]:
     """Return the members that consent, among the `named` if there are any. Raise `NoHosts` below three.
 
-    They must have the programs of the commands `foreign`. The `seated` need no room for another application.
+    They must have the programs of the commands `foreign`, and be able to run the `binaries`. The `seated`
+    need no room for another application.
     """
     members = await read_members(hosts.access)
     if members is None:
@@ -44,7 +48,7 @@ async def consenting(
     offers = await read_offers(hosts.access)
     reasons = {each: "it is no member's miner" for each in named if each not in members}
     asked = [each for each in named or members if each not in reasons]
-    refusals, faults, older = await _ask(hosts, asked, settings, foreign)
+    refusals, faults, older = await _ask(hosts, asked, settings, foreign, binaries)
     for each in asked:
         if each not in offers and each not in seated:
             reasons[each] = "it offers no hosting now: its owner can start it with --native --hosting"
@@ -54,43 +58,54 @@ async def consenting(
     reasons = silent | reasons | refusals
     found = sorted((each for each in asked if each not in reasons), key=lambda each: offers.get(each, 0))
     if len(found) < SEATS:
-        rest = _listed(reasons) or "the group has no other miners: `noria network invite` adds one"
+        rest = listed(reasons) or "the group has no other miners: `noria network invite` adds one"
         if named:
             rest += ". Name other members with --miners"
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
     chosen = sorted(found[:ALLOWED_MAX])
-    _warn_of_older(older.intersection(chosen), report)
+    _warn_of_older(older.intersection(chosen), binaries, report)
     return chosen
 
 
 async def check_seated(
-    hosts: ServiceHosts, app: App, settings: ServiceSettings, foreign: Commands, report: Say
+    hosts: ServiceHosts,
+    app: App,
+    settings: ServiceSettings,
+    foreign: Commands,
+    report: Say,
+    binaries: Binaries = (),
 ) -> None:
     """Raise `NoHosts` if a host of an open service could not run a new version."""
     expelled = await hosts.expelled(app)
     members = [host for host in app.hosts if host not in expelled]
-    refusals, faults, older = await _ask(hosts, members, settings, foreign)
+    refusals, faults, older = await _ask(hosts, members, settings, foreign, binaries)
     if refusals:
         raise NoHosts(
-            f"not all hosts can run this version, so nothing has changed: {_listed(refusals)}. "
+            f"not all hosts can run this version, so nothing has changed: {listed(refusals)}. "
             "`noria app backup` and `noria app restore --miners` draw other hosts"
         )
     if faults:
-        report(f"warning: these hosts may be unable to take over: {_listed(faults)}")
-    _warn_of_older(older, report)
+        report(f"warning: these hosts may be unable to take over: {listed(faults)}")
+    _warn_of_older(older, binaries, report)
 
 
 async def _ask(
-    hosts: ServiceHosts, miners: Sequence[Address], settings: ServiceSettings, foreign: Commands
+    hosts: ServiceHosts,
+    miners: Sequence[Address],
+    settings: ServiceSettings,
+    foreign: Commands,
+    binaries: Binaries,
 ) -> tuple[dict[Address, str], dict[Address, str], set[Address]]:
     """Return the miners' refusals, the faults of those that do not answer, and those of release 0.4.0."""
     questions = [AskConsent(replace(settings, command=command)) for command in foreign]
+    questions = questions or [AskConsent(settings, has_command=True)]
+    questions[0] = replace(questions[0], binaries=binaries)
     refusals: dict[Address, str] = {}
     faults: dict[Address, str] = {}
     older: set[Address] = set()
-    for question in questions or [AskConsent(settings, has_command=True)]:
+    for question in questions:
         left = [each for each in miners if each not in refusals and each not in faults]
         answers, failed = await hosts.ask_all(left, question, Consent)
         refusals |= {each: answer.refusal for each, answer in answers.items() if answer.refusal}
@@ -99,11 +114,16 @@ async def _ask(
     return refusals, faults, older
 
 
-def _warn_of_older(miners: set[Address], report: Say) -> None:
+def _warn_of_older(miners: set[Address], binaries: Binaries, report: Say) -> None:
     for miner in sorted(miners):
         report(f"warning: {checksum_address(miner)} {LOSES_ATTRIBUTES}. Its owner can upgrade it")
+    if miners and binaries:
+        report(
+            f"warning: hosts of release 0.4.0 do not tell beforehand whether they can run {binaries[0].path}"
+        )
 
 
-def _listed(reasons: Mapping[Address, str]) -> str:
+def listed(reasons: Mapping[Address, str]) -> str:
+    """Give each miner's address and its untrusted reason."""
     first = sorted(reasons.items())[: 2 * ALLOWED_MAX]
-    return ";\n  ".join(f"{checksum_address(miner)}: {reason:.400}" for miner, reason in first)
+    return ";\n  ".join(f"{checksum_address(miner)}: {reason:.600}" for miner, reason in first)

@@ -31,7 +31,7 @@ from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 from noria.services.client.checking import request_status
-from noria.services.client.consent import Commands, check_seated, consenting
+from noria.services.client.consent import Binaries, Commands, check_seated, consenting
 from noria.services.client.hidden import hidden_files
 from noria.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.services.client.hosts import ServiceHosts
@@ -42,6 +42,7 @@ from noria.services.client.set_aside import SetAsideSaver, fetch_set_aside, list
 from noria.services.client.starting import await_serving, judge_check
 from noria.services.client.stopping import Stopping, warn_of_age
 from noria.services.client.terms import check_terms, promise
+from noria.services.client.trials import try_on_members, try_on_seated
 from noria.services.messages import Progress
 from noria.services.protocol import service_protocol
 from noria.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
@@ -162,9 +163,10 @@ class HostedService:
             self._report("warning: the scheduled commands end with this version, unless you repeat --every")
         if old:
             self._hosted.keep_terms(terms)
-            await check_seated(self._hosts, old, new.settings, packed.foreign, self._report)
+            await check_seated(self._hosts, old, new.settings, packed.foreign, self._report, packed.binaries)
+            await try_on_seated(self._hosts, old, new.settings, self._report)
         else:
-            await self._open(terms, new.settings, packed.foreign)
+            await self._open(terms, new.settings, packed.foreign, packed.binaries)
         await self._hosted.await_final_draw(at_once)
         return await self._replace(previous, new, basis, show_log, check=packed.check)
 
@@ -250,10 +252,18 @@ class HostedService:
 
     # ------------------------------------------------------------ versions
 
-    async def _open(self, terms: Terms, settings: ServiceSettings, foreign: Commands) -> None:
+    async def _open(
+        self, terms: Terms, settings: ServiceSettings, foreign: Commands, binaries: Binaries = ()
+    ) -> None:
         terms.budget_wei(self.name, "500 NOR")
         await self._lease.await_enrolment()
-        allowed = await consenting(self._hosts, settings, foreign, terms.allowed(), self._report)
+        allowed = await consenting(
+            self._hosts, settings, foreign, terms.allowed(), self._report, (), binaries
+        )
+        if settings.packages:
+            # Wrong terms are refused before minutes of installing, and the price follows those who remain.
+            await check_terms(terms, self._lease, allowed)
+            allowed = await try_on_members(self._hosts, allowed, settings, self._report)
         budget, price, use = await check_terms(terms, self._lease, allowed)
         rent = exact_amount(money.daily_rent(price))
         self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
@@ -306,7 +316,11 @@ class HostedService:
         installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
         failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
         if failure is None:
-            hidden = await self._warn_of_hidden(new.folder)
+            hidden = []
+            try:
+                hidden = await self._warn_of_hidden(new.folder)
+            except Error as error:  # The version serves, so the command must not fail.
+                self._report(f"warning: it is not known whether changed files hide yours: {error}")
             return Serving(dataclasses.replace(installed, hidden=hidden), new.settings)
         reason = failure.describe(installed.version)
         if not failure.is_own:

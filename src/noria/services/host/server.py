@@ -24,11 +24,13 @@ from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
 from noria.services import messages as wire
+from noria.services.host.compatibility import refuse_binaries
 from noria.services.host.consent import NO_HOSTING, Consents
 from noria.services.host.door import Door
 from noria.services.host.intervals import Intervals
 from noria.services.host.seat import Seat
 from noria.services.host.supervisor import Supervisor
+from noria.services.host.trials import PackageTrials
 from noria.services.jail.server import StartJail
 from noria.work.units.ids import BlobId
 
@@ -73,6 +75,7 @@ class Services:
         self._services: dict[Hash32, _Service] = {}
         self._problems: dict[Hash32, str] = {}
         self._places = Places()
+        self._trials = PackageTrials()
         self._tasks = BackgroundTasks("services")
         self._is_running = False
 
@@ -84,6 +87,7 @@ class Services:
         """Work until cancelled."""
         self._is_running = True
         self._tasks.spawn(self._sweep())
+        self._tasks.spawn(self._trials.run())
         try:
             while True:
                 for app, service in list(self._services.items()):
@@ -111,6 +115,9 @@ class Services:
                 with self._places.take(request.peer, None):
                     refusal = await self._refusal(app, caller, call.body)
                     return encode(wire.Consent(refusal, keeps_attributes=True))
+            if isinstance(call.body, wire.TryPackages) and caller:
+                with self._places.take(request.peer, None):
+                    return encode(await self._try_packages(app, caller, call.body))
             replica = self._host.replicas.get(app)
             if replica is None or (service := self._service_of(replica)) is None:
                 # A problem can name this machine's files.
@@ -155,7 +162,17 @@ class Services:
             return refusal
         if app not in seated and len(seated) >= self._host.limit:
             return f"this miner hosts {len(seated)} applications, which is its limit: its owner can raise it"
-        return "" if asked.has_command else await consents.refuse_command(asked.settings.command[0])
+        if not asked.has_command and (refusal := await consents.refuse_command(asked.settings.command[0])):
+            return refusal
+        if asked.binaries and consents.machine:
+            return await asyncio.to_thread(refuse_binaries, consents.machine.view, asked.binaries)
+        return ""
+
+    async def _try_packages(self, app: Hash32, owner: Address, asked: wire.TryPackages) -> wire.PackagesTried:
+        refusal = await self._refusal(app, owner, wire.AskConsent(asked.settings, has_command=True))
+        if refusal or self._consents.machine is None:
+            return wire.PackagesTried(is_done=False, problem=refusal)
+        return await self._trials.answer(self._consents.machine, owner, asked.settings)
 
     def _service_of(self, replica: Replica) -> _Service | None:
         """Return a replica's service, and start it if there is or was one."""
