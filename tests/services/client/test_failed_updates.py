@@ -84,6 +84,7 @@ async def test_the_owner_probes_only_in_the_place_of_an_older_host():
         ({}, [BROKEN], HostsFailed("silence"), "2 does not serve: .* It may still be installed"),
         ({}, [UNKNOWN], None, "2 is not known to serve: .* was not brought back"),
         ({"phase": "starting", "restarts": 2}, [BROKEN], None, "stays installed, so nothing serves"),
+        ({"phase": "stopped", "stopped_until": 1}, [BROKEN, None], None, "previous code serves again"),
         ({"phase": "stopped"}, [UNHEALTHY], None, "stays installed, so visitors reach it"),
     ],
 )

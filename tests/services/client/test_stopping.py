@@ -116,7 +116,7 @@ def test_closing_without_a_fresh_copy_needs_force(scene, silent):
         scene.close()
     assert (scene.orders, scene.app.state) == ([], State.OPEN)
     scene.close(force=True)
-    assert "later writes are missing" in scene.warnings[0]
+    assert ["later writes are missing" in line for line in scene.warnings] == [True]
 
 
 def test_nothing_has_changed_only_if_the_server_starts_again(scene):

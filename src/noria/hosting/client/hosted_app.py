@@ -426,11 +426,11 @@ class HostedApp:
 
     async def _save_late_writes(self, closed: App, saved: Survey, *, is_stopped: bool) -> None:
         """Save what the hosts have confirmed between the last backup and the closing transaction."""
-        if saved.is_blank:
-            return
         owner = self.owner(closed)
         survey = await (owner.survey() if is_stopped else self.survey(closed))
-        problem = "" if survey.is_known or is_stopped or not saved.is_known else survey.problem
+        # A stopped server has written nothing, and after an unknown version the owner has been warned.
+        is_in_doubt = not survey.is_known and not is_stopped and saved.update is not None
+        problem = survey.problem if is_in_doubt else ""
         try:
             if await _is_newer(owner, survey, saved):
                 self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")

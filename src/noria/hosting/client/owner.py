@@ -275,9 +275,10 @@ class Owner:
 
     async def _serves(self, survey: Survey, version: Folder) -> bool:
         """Return whether these files are known to be served. A stopped service needs an update to start."""
-        if not survey.update or (await self.folder(survey.update.root)).entries != version.entries:
+        if not survey.update or survey.is_updating:
             return False
-        return await self.stop_of(survey) is None
+        is_equal = (await self.folder(survey.update.root)).entries == version.entries
+        return is_equal and await self.stop_of(survey) is None
 
     async def _state_of(self, survey: Survey) -> Folder:
         """Download the manifest of the latest state from the hosts that answered. They may be dismissed."""

@@ -337,9 +337,12 @@ class Replica:
                 return await self._apply(run)
         except Exception as error:
             # The rules wait for an answer, whatever has happened.
-            self.problem = f"a write has failed on this host: {error!r}"[:300]
-            is_known = isinstance(error, RUN_ERRORS)
-            _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
+            problem = f"a write has failed on this host: {error!r}"[:300]
+            # A host with a full disk tries to join after each note, and must not fill its log too.
+            if problem != self.problem:
+                is_known = isinstance(error, RUN_ERRORS)
+                _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
+            self.problem = problem
             await asyncio.sleep(TICK_SECONDS)
             return Finished(None)
 

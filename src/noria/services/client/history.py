@@ -25,6 +25,8 @@ _NUMBER_BYTES: Final = 8
 
 def has_failed(status: ServiceStatus) -> bool:
     """Return whether the running host's version has never served there, and is not just slow to start."""
+    if status.stopped_until:
+        return False  # A host that takes over during the owner's stop does not try the version.
     return not status.has_served and (status.phase == "stopped" or status.restarts >= ENDS_MAX)
 
 

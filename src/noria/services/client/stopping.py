@@ -60,6 +60,7 @@ class Stopping:
         self._obeying: set[Address] = set()
         """The hosts that are known to obey a stop in the head."""
         self._has_ordered = False
+        self._has_given_up = False
         self._has_warned = False
         """Whether the owner has been told that the last writes may be missing."""
         self._ordered_at = 0.0
@@ -104,12 +105,13 @@ class Stopping:
                 "With --force, the command gives up what was written since the last copy: first save that "
                 f"copy with `noria app backup {self._app.name} FILE.tar`",
             )
-        await warn_of_age(self._hosted, standing, problem)
-        self._has_warned = True
+        if not self._has_given_up:
+            await warn_of_age(self._hosted, standing, problem)
+        self._has_given_up = self._has_warned = True
 
     async def _await_leader(self) -> Standing:
-        """Wait for a leader that can take a copy. With `force`, a second wait would bring nothing."""
-        deadline = time.monotonic() + (0 if self._has_warned and self._force else PATIENCE_SECONDS)
+        """Wait for a leader that can take a copy. A forced command waits only once."""
+        deadline = time.monotonic() + (0 if self._has_given_up else PATIENCE_SECONDS)
         while (standing := await self._hosts.standing()).copy_obstacle and time.monotonic() < deadline:
             await asyncio.sleep(PAUSE_SECONDS)
         return standing

@@ -129,7 +129,7 @@ class Copier:
 
     async def stop(self, seconds: int) -> str:
         """Confirm a last copy with a stop, while no jail is open. Return the problem, or nothing."""
-        problem = await self.take(seconds)
+        problem = await self.take(seconds, uses_reserve=True)
         await self.halt.load()
         return problem or ("" if self.halt.until else UPDATED)
 
