@@ -294,6 +294,8 @@ class _Reader:
             for at in range(0, size, CHUNK_BYTES):
                 length = min(CHUNK_BYTES, size - at)
                 content = file.read(length)
+                while len(content) < length and (more := file.read(length - len(content))):
+                    content += more
                 if len(content) != length:
                     raise OSError(f"'{printable(found.path)}' has shrunk meanwhile")
                 start = start or content

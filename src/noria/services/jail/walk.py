@@ -6,7 +6,6 @@ import errno
 import os
 import stat
 from collections.abc import Generator
-from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -25,16 +24,16 @@ class Found:
     handle: int
 
     def open(self) -> BinaryIO:
-        """Open a regular file, whatever its permissions."""
+        """Open a regular file, whatever its permissions. It has no buffer, so a read may be short."""
         path = f"/proc/self/fd/{self.handle}"
         # A stopped process may hold a lease on the file, for which a plain opening would wait.
         flags = os.O_RDONLY | os.O_NONBLOCK
         try:
-            return open(os.open(path, flags), "rb")
+            return open(os.open(path, flags), "rb", buffering=0)
         except PermissionError:
             os.chmod(path, stat.S_IRUSR)
         try:
-            return open(os.open(path, flags), "rb")
+            return open(os.open(path, flags), "rb", buffering=0)
         finally:
             os.chmod(path, stat.S_IMODE(self.status.st_mode))
 
@@ -67,9 +66,8 @@ def walk(root: Path, names_max: int) -> Generator[Found]:
                         raise OSError(errno.ESTALE, "a folder has moved meanwhile")
                 continue
             name = names.pop()
-            with ExitStack() as stack:
-                handle = os.open(name, O_PATH | os.O_NOFOLLOW, dir_fd=current)
-                stack.callback(os.close, handle)
+            handle = os.open(name, O_PATH | os.O_NOFOLLOW, dir_fd=current)
+            try:
                 status = os.fstat(handle)
                 is_folder = stat.S_ISDIR(status.st_mode)
                 path = folder + name + "/" * is_folder
@@ -78,6 +76,8 @@ def walk(root: Path, names_max: int) -> Generator[Found]:
                     trail.append((path, status, _names(handle, names_max)))
                     names_max -= len(trail[-1][2])
                     current = _replace(current, os.dup(handle))
+            finally:
+                os.close(handle)
     finally:
         os.close(current)
 
