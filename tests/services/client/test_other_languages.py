@@ -195,6 +195,17 @@ def test_one_build_of_each_add_on_must_fit():
             "npm --prefix api start",
             "api/package.json needs db",
         ),
+        (
+            {
+                "package.json": {
+                    "scripts": {"start": "tsx a.ts"},
+                    "devDependencies": {"tsx": "1", "jest": "1"},
+                }
+            },
+            "npm start",
+            "npm install --save-prod tsx",
+        ),
+        ({"api/node_modules": Path("../node_modules")}, "npm start", "api/node_modules is a link"),
         ({}, "npx serve", "npx cannot download serve"),
         (for_system("darwin", MACH_O), "npm start", "bin/web is for macOS.*--os=linux"),
         (
