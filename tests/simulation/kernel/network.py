@@ -29,7 +29,7 @@ NOTICE_SECONDS = 1.0
 @dataclass(frozen=True)
 class _Fault:
     computer: Computer
-    others: Collection[Computer] | None
+    others: Collection[Computer | None] | None
     until: float
     is_cut: bool = False
     delay_seconds: float = 0.0
@@ -44,7 +44,8 @@ class _Fault:
 class Network:
     """Each fault lies between a computer and `others`, and ends by itself.
 
-    Without `others`, it lies between that computer and everything, including the chain.
+    Without `others`, it lies between that computer and everything, including the chain. Among them,
+    None stands for the chain.
     """
 
     def __init__(self, dice: random.Random) -> None:
@@ -70,7 +71,8 @@ class Network:
         self._faults.clear()
 
     def _add(self, words: str, fault: _Fault) -> None:
-        others = "all" if fault.others is None else ", ".join(each.name for each in fault.others)
+        names = [each.name if each else "the chain" for each in fault.others or ()]
+        others = "all" if fault.others is None else ", ".join(names)
         say(f"{fault.computer.name} {words} towards {others} for {fault.until - now():g} s")
         self._faults = [each for each in self._faults if each.until > now()] + [fault]
 

@@ -1,0 +1,255 @@
+"""The owner's commands as steps of a story. Each is held to its own words."""
+
+import json
+import tarfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from noria.cli.app import deploy, escrow, status
+from noria.cli.app.exec import exec_command
+from noria.cli.app.native import NativeOptions
+from noria.hosting.hub.views import State
+from noria.hosting.version import FILES
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.types import NOR
+from noria.services.settings import SERVICE
+from tests.simulation.kernel.trace import say
+from tests.simulation.services.jail import BROKEN, ROWS
+from tests.simulation.services.laptop import Said
+from tests.simulation.services.money import BUDGET, USE
+from tests.simulation.services.stage import Stage
+
+TOP_UP = 5 * NOR
+NOTHING_CHANGED = '"nothing has changed" is true'
+OTHER_WARNINGS = "--visitors", "hide yours"
+"""These do not tell the owner that data may be missing."""
+ABSENT_HOST = "may have run the server before a takeover"
+"""This warning excuses only the rows of the host that it names."""
+EVERY_ROW_SAVED = "after close or restore without a warning, every saved row is in a file"
+
+
+class Command:
+    async def play(self, stage: Stage) -> Said | None:
+        """Run the command, unless it makes no sense now."""
+        if not self.applies(stage):
+            return None
+        say("noria", self)
+        said = await self.run(stage)
+        require = stage.world.require
+        if said.has("nothing has changed") or said.has("nothing was paid"):
+            require(not said.has_sent, NOTHING_CHANGED, "it has sent a transaction")
+        if stage.is_calm:
+            is_clean = said.exit_code == self.usual_exit_code and not said.warnings
+            require(is_clean, "without a fault, no command fails or warns", said.lines[-1:])
+        return said
+
+    @property
+    def usual_exit_code(self) -> int:
+        return 0
+
+    def applies(self, stage: Stage) -> bool:
+        return _is_open(stage)
+
+    async def run(self, stage: Stage) -> Said:
+        raise NotImplementedError
+
+
+@dataclass(frozen=True)
+class Deploy(Command):
+    """Installs new code. It opens the service if that is necessary."""
+
+    visitors: str | None = None
+    is_broken: bool = False
+
+    @property
+    def usual_exit_code(self) -> int:
+        return int(self.is_broken)
+
+    def applies(self, stage: Stage) -> bool:
+        return _is_open(stage) or not self.is_broken
+
+    async def run(self, stage: Stage) -> Said:
+        history = stage.history
+        code = stage.next_name(BROKEN if self.is_broken else "code")
+        Path("app.py").write_text(repr(code))
+        head = stage.group.newest_head() if _is_open(stage) else None
+        # Without a version, there are no visitors to keep, and the default holds.
+        history.allow(self.visitors or ("owner" if head and head.roots.update else "members"))
+        previous = history.code
+        service = NativeOptions(native=True, visitors=self.visitors, cores=8)
+        said = await _install(stage, deploy.deploy, target=["app.py"], service=service, offer=_offer(stage))
+        if said.exit_code == 0:
+            is_as_asked = not self.is_broken and self.visitors in (None, said.fields["visitors"])
+            stage.world.require(is_as_asked, "the version serves that a command has named", said.fields)
+            history.expect_code(code)
+        elif said.has("the previous code serves again"):
+            history.expect_code(previous)
+        elif said.has("nothing has changed"):
+            history.refused.add(code)
+        elif self.is_broken:
+            stage.may_be_down = True
+        return said
+
+
+@dataclass(frozen=True)
+class Rollback(Command):
+    def applies(self, stage: Stage) -> bool:
+        """Wait until two versions have served in this lease."""
+        answers = stage.history.answers
+        return _is_open(stage) and len({e.code for e in answers if e.jail.lease == stage.group.app.lease}) > 1
+
+    async def run(self, stage: Stage) -> Said:
+        said = await _install(stage, deploy.rollback)
+        # After a fault, the hosts may not know that the earlier version is a broken one.
+        if said.exit_code != 0 and not said.has("nothing has changed"):
+            stage.may_be_down = True
+        return said
+
+
+@dataclass(frozen=True)
+class Exec(Command):
+    """Adds a row."""
+
+    async def run(self, stage: Stage) -> Said:
+        row = stage.next_name("exec")
+        said = await stage.laptop.run(exec_command, words=["add", row])
+        jails = [jail for jail in stage.group.jails for each in jail.commands if each == row]
+        is_as_said = len(jails) == 1 if said.exit_code == 0 else len(jails) <= (not said.has("has not run"))
+        stage.world.require(is_as_said, "exec runs once, or as often as it says", f"{len(jails)} times")
+        if said.exit_code == 0:
+            stage.history.confirm(jails[0].lease, [row])
+        return said
+
+
+@dataclass(frozen=True)
+class Backup(Command):
+    async def run(self, stage: Stage) -> Said:
+        lease = stage.group.app.lease
+        # The file is not replaced, so it cannot take rows with it that only it has.
+        file = Path(f"{stage.next_name('backup')}tar")
+        said = await stage.laptop.run(escrow.backup, file=file)
+        if said.exit_code == 0:
+            stage.laptop.last_backup = file
+        if said.exit_code == 0 and not said.warnings and lease == stage.group.app.lease:
+            saved = stage.history.confirmed(lease, said.began) | stage.history.saved_by_leader(said.began)
+            lost = saved - rows_in(file)
+            stage.world.require(not lost, "a backup without a warning is fresh", sorted(lost))
+        return said
+
+
+@dataclass(frozen=True)
+class Restore(Command):
+    """Restores the last backup."""
+
+    force: bool = False
+
+    def applies(self, stage: Stage) -> bool:
+        return stage.laptop.last_backup is not None
+
+    async def run(self, stage: Stage) -> Said:
+        file = stage.laptop.last_backup
+        old = stage.group.app
+        if not _is_open(stage):
+            stage.history.allow(json.loads(_read(file, f"version/{SERVICE}"))["visitors"])
+        said = await _install(stage, deploy.restore, file=file, force=self.force, offer=_offer(stage))
+        _check_ending(stage, old, said)
+        if said.exit_code == 0:
+            stage.history.confirm(stage.group.app.lease, rows_in(file))
+            stage.history.expect_code(_read(file, f"version/{FILES}app.py").decode().strip("'"))
+        elif not said.has("nothing has changed"):
+            stage.may_be_down |= said.has_sent or BROKEN in str(_read(file, f"version/{FILES}app.py"))
+        return said
+
+
+@dataclass(frozen=True)
+class Close(Command):
+    force: bool = False
+
+    def applies(self, stage: Stage) -> bool:
+        return stage.group.app is not None
+
+    async def run(self, stage: Stage) -> Said:
+        old = stage.group.app
+        said = await stage.laptop.run(escrow.close, force=self.force)
+        _check_ending(stage, old, said)
+        if said.exit_code == 0 and said.fields["refund_wei"]:
+            stage.accounts.refunds.append(int(said.fields["refund_wei"]))
+        return said
+
+
+@dataclass(frozen=True)
+class TopUp(Command):
+    async def run(self, stage: Stage) -> Said:
+        stage.accounts.offered += TOP_UP
+        said = await stage.laptop.run(escrow.top_up, amount=exact_amount(TOP_UP))
+        stage.accounts.paid += TOP_UP if said.exit_code == 0 else 0
+        return said
+
+
+@dataclass(frozen=True)
+class Status(Command):
+    async def run(self, stage: Stage) -> Said:
+        group = stage.group
+        said = await stage.laptop.run(status.status)
+        if (service := said.fields.get("service")) and service["phase"] == "running":
+            hosts = [jail.host for jail in group.jails if jail.has_served_since(said.began)]
+            is_true = service["running_host"] in [checksum_address(group.addresses[host]) for host in hosts]
+            stage.world.require(is_true, 'a server runs where status says "running"', service["running_host"])
+        return said
+
+
+def _is_open(stage: Stage) -> bool:
+    return stage.group.app is not None and stage.group.app.state == State.OPEN
+
+
+def _offer(stage: Stage) -> deploy.TermsOptions:
+    """Name terms only for an opening, because an update would warn of them."""
+    if _is_open(stage):
+        return deploy.TermsOptions()
+    stage.accounts.offered += BUDGET
+    return deploy.TermsOptions(exact_amount(BUDGET), f"{exact_amount(USE)}/day")
+
+
+async def _install(stage: Stage, command, **options) -> Said:
+    """Run a command that installs a version."""
+    was_open = _is_open(stage)
+    stage.history.expect_code(None)
+    said = await stage.laptop.run(command, **options)
+    if said.exit_code == 0:
+        stage.history.limit(said.fields["visitors"])
+        stage.may_be_down = False
+    elif not was_open:
+        stage.may_be_down = True
+    return said
+
+
+def _check_ending(stage: Stage, old, said: Said) -> None:
+    """Hold a close or a restore to its words. One that repeats another relies on what that has said."""
+    if said.is_killed or any("may still be stopped" in line for line in said.lines):
+        stage.may_be_down = True
+    if old.state == State.OPEN and stage.history.saved(old.lease):
+        stage.ending = old.lease, said
+    if said.exit_code == 0 and stage.ending:
+        lease, first = stage.ending
+        saved = stage.history.saved(lease, _vouched_hosts(stage, first))
+        lost = saved.difference(*map(rows_in, stage.laptop.backups()))
+        stage.world.require(not lost, EVERY_ROW_SAVED, sorted(lost))
+
+
+def _vouched_hosts(stage: Stage, said: Said) -> list[int]:
+    """Return the hosts whose rows a command has not said may be missing."""
+    warnings = [line for line in said.warnings if not any(words in line for words in OTHER_WARNINGS)]
+    if said.has("lacks later writes") or not all(ABSENT_HOST in line for line in warnings):
+        return []
+    addresses = map(checksum_address, stage.group.addresses)
+    return [number for number, address in enumerate(addresses) if address not in "".join(warnings)]
+
+
+def rows_in(backup: Path) -> set[str]:
+    return set(_read(backup, f"state/{FILES}{ROWS}").decode().split())
+
+
+def _read(backup: Path, name: str) -> bytes:
+    with tarfile.open(backup) as archive:
+        return archive.extractfile(name).read() if name in archive.getnames() else b""

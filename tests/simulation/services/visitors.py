@@ -1,0 +1,83 @@
+"""Visitors write to every server that runs, as gateways with old views of the chain would."""
+
+import asyncio
+import itertools
+import json
+import time
+from functools import partial
+
+from noria.hosting.links import Links
+from noria.hosting.messages import encode
+from noria.primitives.errors import Error
+from noria.services.messages import Opening, ServiceCall, service_links
+from noria.services.pipe.channel import Channel
+from noria.services.pipe.client import PipeClient
+from noria.services.tickets import Audience, sign_ticket
+from tests.hosting.chain import OWNER
+from tests.simulation.kernel.chain import ChainView
+from tests.simulation.kernel.trace import now
+from tests.simulation.services.group import MEMBER, NAME, Group
+from tests.simulation.services.history import Answer, History
+
+ORIGIN = "http://notes.localhost:8088"
+PAUSE_SECONDS = 1.0, 3.0
+
+
+class Visitors:
+    """The owner adds a row in each round, and somebody who may not visit tries to."""
+
+    def __init__(self, group: Group, history: History) -> None:
+        self._group = group
+        self._history = history
+        self._transport = group.transport
+        self._access = ChainView(group.world.chain, self._transport)
+        self._links = service_links(Links(self._access, self._transport))
+        self._pipes: dict[int, PipeClient] = {}
+        self._busy: set[int] = set()
+        self._numbers = itertools.count()
+
+    async def run(self) -> None:
+        dice = self._group.world.dice("visitors")
+        while True:
+            await asyncio.sleep(dice.uniform(*PAUSE_SECONDS))
+            for host in {jail.host for jail in self._group.jails if jail.has_server} - self._busy:
+                self._busy.add(host)
+                self._group.process.serve(self._visit(host))
+
+    async def _visit(self, host: int) -> None:
+        history = self._history
+        row = f"visit-{next(self._numbers)}."
+        began = now()
+        if found := await self._request(host, OWNER, f"POST /{row}"):
+            jail = self._group.jails[found["jail"]]
+            history.note(Answer(row, jail, found["code"], frozenset(found["rows"]), began, now()))
+        began = now()
+        if history.visitors != "public":
+            key, needed = (MEMBER, "members") if history.visitors == "owner" else (None, "public")
+            if await self._request(host, key, "GET /"):
+                history.note_admission(needed, began)
+        self._busy.remove(host)
+
+    def open(self, host: int, key=OWNER) -> Channel:
+        """Open a channel to a host's server. Without a `key`, the visitor has no login."""
+        if host not in self._pipes or self._pipes[host].is_broken:
+            self._pipes[host] = PipeClient(partial(self._call, host))
+        audience = Audience.of(self._access.genesis_root, self._group.app, self._transport.peer_id, ORIGIN)
+        ticket = sign_ticket(key, audience, time.time()) if key else ""
+        return self._pipes[host].open(encode(Opening(ORIGIN, ticket)))
+
+    async def _request(self, host: int, key, line: str) -> dict | None:
+        channel = self.open(host, key)
+        response = b""
+        try:
+            await channel.write(f"{line} HTTP/1.1\r\n\r\n".encode())
+            while piece := await channel.read():
+                response += piece
+        except Error:
+            return None
+        finally:
+            channel.close()
+        return json.loads(response.partition(b"\r\n\r\n")[2]) if response else None
+
+    async def _call(self, host: int, body) -> bytes:
+        return await self._links.call(self._group.addresses[host], ServiceCall(NAME, body))
