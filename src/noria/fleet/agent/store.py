@@ -150,6 +150,7 @@ def private_folder(parent: Path) -> Iterator[Path]:
     for lock in list(parent.glob(f"{prefix}*/lock")):
         with suppress(OSError), lock.open("r+b") as other:
             fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _delete_all_but_lock(lock.parent)
             shutil.rmtree(lock.parent)
     with tempfile.TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True) as name:
         folder = Path(name).absolute()
@@ -157,4 +158,17 @@ def private_folder(parent: Path) -> Iterator[Path]:
             with suppress(OSError):
                 fcntl.flock(own, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 (folder / "new").rename(folder / "lock")
-            yield folder
+            try:
+                yield folder
+            finally:
+                with suppress(OSError):
+                    _delete_all_but_lock(folder)
+
+
+def _delete_all_but_lock(folder: Path) -> None:
+    """The lock must go last: if this agent is killed meanwhile, the next one finds the folder by it."""
+    for path in list(folder.iterdir()):
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path, ignore_errors=True)
+        elif path.name != "lock":
+            path.unlink()
