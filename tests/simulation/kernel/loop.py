@@ -5,7 +5,7 @@ import itertools
 import random
 import selectors
 
-from tests.simulation.kernel.processes import report_crash
+from tests.simulation.kernel.processes import Process, report_crash
 from tests.simulation.kernel.trace import RUNNING, TRACE, Broken, fail
 from tests.virtual_time import Deadlock, VirtualLoop
 
@@ -42,6 +42,7 @@ class SimulatedLoop(VirtualLoop):
     def __init__(self, dice: random.Random) -> None:
         super().__init__()
         self._dice = dice
+        Process.loop = self
         self._selector.select = self._select
         self.set_task_factory(lambda loop, work, **options: _NumberedTask(work, loop=loop, **options))
         self.set_exception_handler(_on_exception)

@@ -45,6 +45,9 @@ class _Trigger:
 class Process:
     """A group of tasks. After `kill`, none of its callbacks runs again, so it cleans nothing up."""
 
+    loop: asyncio.AbstractEventLoop
+    """The simulated loop. A step may come from a thread, where asyncio knows none."""
+
     def __init__(self, name: str, computer: Computer) -> None:
         self.name = name
         self.computer = computer
@@ -111,7 +114,7 @@ class Process:
         """Run nothing for a while, as under SIGSTOP or heavy swapping. Connections stay open."""
         say(self.name, "stalls for", seconds, "s")
         self.stalled_until = max(self.stalled_until, now() + seconds)
-        asyncio.get_running_loop().call_at(self.stalled_until, self._go_on, context=contextvars.Context())
+        self.loop.call_at(self.stalled_until, self._go_on, context=contextvars.Context())
 
     def _go_on(self) -> None:
         if self.stalled_until <= now() + 1e-6:

@@ -14,6 +14,7 @@ import random
 import signal
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 
@@ -56,7 +57,7 @@ class _Runner:
         if self._timer is not None:
             due = min(due, self._timer.when())
             self._timer.cancel()
-        self._timer = _Turns.loop.call_at(due, self._resume, context=self._context)
+        self._timer = _Turns.loop.call_at(due, self.resume, context=self._context)
 
     def interrupt(self) -> None:
         self._is_interrupted = True
@@ -72,7 +73,8 @@ class _Runner:
             self._is_interrupted = False
             raise KeyboardInterrupt
 
-    def _resume(self) -> None:
+    def resume(self) -> None:
+        """Run the thread until it pauses or ends. Only the loop calls this."""
         self._timer = None
         if not self.alive.locked():
             return
@@ -94,7 +96,7 @@ class _Runner:
 
 def _running() -> _Runner:
     if _Turns.running is None:
-        fail(Broken("nothing blocks the loop", "it sleeps, or waits for a thread"))
+        fail(Broken("nothing blocks the loop", "".join(traceback.format_stack(limit=8))))
         raise Killed
     return _Turns.running
 
@@ -194,6 +196,8 @@ def allow_threads(dice: random.Random) -> None:
         return (owner and owner.thread) or loop_thread
 
     def join(thread: threading.Thread, timeout: float | None = None) -> None:
+        if _Turns.running is None:
+            thread.runner.resume()  # The loop may wait for a thread that only has to end.
         if thread.runner.alive.acquire(timeout=-1 if timeout is None else timeout):
             thread.runner.alive.release()
 
