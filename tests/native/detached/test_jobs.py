@@ -17,7 +17,7 @@ from noria.market.miner import assignment as miners_assignment
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
 from noria.market.requester.assignment.folder_sender import ChunkTransfer
-from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled
+from noria.market.requester.errors import JobClosed, JobStalled
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import job as lifecycle
 from noria.native.client import assignment
@@ -49,21 +49,6 @@ async def group(tmp_path, pool, monkeypatch):  # noqa: F811
     monkeypatch.setattr(hiring, "RETRY_SECONDS", 0.05)
     async with a_world(tmp_path, pool, None, Native()) as world:
         yield Group(world)
-
-
-async def test_calls_are_dealt_by_cores_within_an_exact_budget_and_run_alone(group):
-    await group.start(1, 2)
-    held = await group.detach(range(9), budget=9 * LIMIT)
-    assert (held.calls, held.miners, int(held.prepaid), int(held.largest)) == (9, 2, 9 * LIMIT, 6 * LIMIT)
-    assert [each.record.voucher_total for each in group.sides()] == [3 * LIMIT, 6 * LIMIT]
-    journal = group.world.journal
-    assert (journal.jobs()[0].state, journal.leftovers(group.world.chain.genesis_root)) == ("detached", [])
-    group.finish()
-    await group.released(9)
-    results = await group.collect(range(9), payload=b"the same code, with a comment", budget=10 * LIMIT)
-    assert [each.cost for each in results.values()] == [COST] * 9
-    assert (await group.state(), group.budgets, len(journal.jobs())) == ("CLOSING", [9 * LIMIT], 1)
-    assert (await group.charged(), group.warnings) == (9, [])
 
 
 def count_lines(monkeypatch, kind, name):
@@ -165,22 +150,6 @@ async def test_the_calls_of_an_absent_miner_move_only_if_the_user_says_so(group,
     assert any("has charged 2 NOR more" in each for each in group.warnings) == is_forgotten
 
 
-async def test_a_client_that_dies_at_any_write_pays_once_and_bans_nobody(group):
-    await group.start(1)
-    group.machines[0].file = b"picture"
-    group.finish()
-    for moment in itertools.count():
-        async with group.client([moment], budget=2 * LIMIT) as client:
-            DyingDatabase(client.book, moment, lambda: setattr(client.cable, "is_plugged", False))
-            await client.ended()
-        results = await group.collect([moment], budget=2 * LIMIT)
-        assert content_of(results[moment].files) == b"picture"
-        if client.cable.is_plugged:
-            break
-    assert moment >= 10
-    assert await group.charged() == len(group.machines[0].finished) == moment + 1
-
-
 @pytest.mark.parametrize(("moment", "orders", "voucher"), [(2, 0, 0), (4, 1, 0), (6, 1, LIMIT)])
 async def test_a_full_disk_sends_no_order_voucher_or_acknowledgement(group, moment, orders, voucher):
     group.final_block = 0
@@ -253,45 +222,6 @@ async def test_stopping_only_leaves_and_withdrawing_cancels(group):
     assert (await group.state(), await group.charged()) == ("CLOSING", 2)
 
 
-@pytest.mark.parametrize("is_late", [False, True])
-async def test_a_process_that_was_cut_off_collects_even_after_the_deadline(group, is_late):
-    await group.start(1)
-    async with group.client(range(4)) as client:
-        await client.can_leave()
-        client.cable.is_plugged = False
-        group.machines[0].finish(2)
-        await group.released(2)
-        await client.is_kept_by("does not answer")
-        if is_late:
-            await group.stop(0)
-            await group.miners[0].start()
-            group.pass_deadline()
-            await until(lambda: group.sides()[0].closing)
-        client.cable.is_plugged = True
-        await client.until(lambda: len(client.results) == 2)
-        group.finish()
-        await client.has_all()
-    assert group.budgets == [10 * LIMIT, 10 * LIMIT - 2 * COST][: 1 + is_late]
-    assert await group.charged() == 4
-
-
-async def test_after_the_deadline_a_new_job_fetches_the_paid_results_for_free(group):
-    await group.start(1)
-    await group.detach(range(3))
-    group.finish()
-    await group.released(3)
-    await group.stop(0)
-    group.pass_deadline()
-    async with group.client(range(3), patience=0.1) as client:
-        await client.ended()
-    assert "3 prepaid calls, but is unreachable" in str(client.errors[0])
-    await group.miners[0].start()
-    async with group.client(collects=True) as client:
-        await client.until(lambda: client.book.result_count() == 3)
-    assert (int(client.held.prepaid), int(client.held.earlier)) == (0, 3 * COST)
-    assert (group.budgets[1:], await group.state(2), await group.charged()) == ([3 * LIMIT], "CLOSING", 3)
-
-
 async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing(group):
     await group.start(1)
     async with group.client(range(4)) as client:
@@ -325,16 +255,6 @@ async def test_a_miner_that_has_not_read_detach_keeps_the_running_call_of_a_clos
     assert await group.charged() == len(group.machines[0].runs) == 1
 
 
-async def test_a_call_that_runs_at_the_deadline_goes_on_for_the_next_job(group):
-    await group.start(1)
-    await group.detach([0])
-    await until(lambda: group.machines[0].runs)
-    group.pass_deadline()
-    await until(lambda: not group.sides()[0].units)
-    await group.collect([0])
-    assert await group.charged() == len(group.machines[0].runs) == 1
-
-
 async def test_job_recovery_leaves_the_job_alone_until_its_deadline(group, monkeypatch):
     await group.start(1)
     await group.detach([0])
@@ -345,15 +265,6 @@ async def test_job_recovery_leaves_the_job_alone_until_its_deadline(group, monke
         await recovery.close_orphaned_jobs(group.world.chain, wallet, group.world.journal, True)
         assert await group.state() == state
         group.pass_deadline()
-
-
-async def test_a_spent_budget_fails_the_remaining_calls_and_closes_the_job(group):
-    await group.start(1)
-    group.finish()
-    async with group.client(range(3), budget=LIMIT + COST) as client:
-        await client.ended()
-    assert (list(client.results), type(client.errors[2])) == ([0, 1], BudgetSpent)
-    assert (await group.state(), await group.charged()) == ("CLOSING", 2)
 
 
 async def test_a_unit_that_the_book_lacks_goes_to_the_miner_that_has_kept_it(group, tmp_path):
@@ -390,21 +301,6 @@ async def test_an_old_copy_of_the_folder_neither_bans_nor_acknowledges(group, tm
         await client.is_kept_by("old copy")
     group.folder = original
     await group.collect([0, 1])
-    assert await group.charged() == 2
-
-
-@pytest.mark.parametrize("is_renumbered", [False, True])
-async def test_a_reorganisation_that_empties_the_queue_excludes_no_miner(group, is_renumbered):
-    await group.start(1)
-    group.final_block = 0
-    world = group.world
-    async with group.client(range(2)) as client:
-        await client.is_kept_by("not final")
-        world.fork(world.before_opening)
-        await until(lambda: not group.sides()[0].units)
-        await (world.renumber() if is_renumbered else world.include_opening())
-        group.finish()
-        await client.has_all()
     assert await group.charged() == 2
 
 

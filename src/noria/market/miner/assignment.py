@@ -423,7 +423,10 @@ class Assignment:
 
     def _hold(self, unit: OrderedUnit) -> None:
         unit.state = UnitStage.HELD
-        self._held.append(unit)
+        if unit.native is not None and unit.native.is_paid:
+            self._held.appendleft(unit)  # It costs nothing, so it must not wait for another result's voucher.
+        else:
+            self._held.append(unit)
         if len(self._held) == 1 and not self._can_release_next():
             self.notify()
 

@@ -57,6 +57,8 @@ LARGE_SHARE: Final = 1.25
 REPEATS_MAX: Final = 3
 """How often a miner may lose one call or its input."""
 RETRY_SECONDS: Final = 1.0
+TOKEN_WEI: Final = 1
+"""A miner refuses every order once its cap is used up, so even a free one needs this much of the cap."""
 SETUP_SECONDS: Final = 3_600.0
 """How long a miner may install packages and copy files, on top of a call's time limit."""
 AGENT_ATTEMPTS: Final = 10
@@ -141,8 +143,8 @@ class NativeAssignment:
 
     @property
     def reserved(self) -> int:
-        """The price in wei of the whole limits of the pending attempts."""
-        return self.budget.price * sum(each.unit.work.fuel_limit for each in self.pending)
+        """The price in wei of the fuel that the pending attempts reserve."""
+        return self.budget.price * sum(each.reserved_fuel for each in self.pending)
 
     @property
     def slack(self) -> int:
@@ -371,21 +373,25 @@ class NativeAssignment:
 
     def next_order(self) -> Attempt | None:
         """Return the oldest attempt that has not been sent, if the cap covers it and all older ones."""
-        if self._clock() < self._retry_at:
+        if self._clock() < self._retry_at or self._cap_for_next_order() > self.budget.cap:
             return None
+        return self._unsent[0][0] if self._unsent else None
+
+    def _cap_for_next_order(self) -> int:
+        """Return the least cap with which the oldest unsent attempt can leave; 0 if there is none."""
         while self._unsent and self._unsent[0][0].is_sent:
             self._unsent.popleft()
         if not self._unsent:
             self._list_unsent()
         if not self._unsent:
-            return None
+            return 0
         attempt, fuel = self._unsent[0]
-        return attempt if self.budget.received + fuel * self.budget.price <= self.budget.cap else None
+        return self.budget.received + (TOKEN_WEI if attempt.is_presumed_paid else fuel * self.budget.price)
 
     def _list_unsent(self) -> None:
         fuel = 0
         for attempt in self.pending:
-            fuel += attempt.unit.work.fuel_limit
+            fuel += attempt.reserved_fuel
             if not attempt.is_sent:
                 self._unsent.append((attempt, fuel))
 

@@ -54,6 +54,8 @@ class Attempt:
     ----------
     is_kept
         Whether the miner runs or has run the unit for an earlier job, so that it needs no room.
+    is_presumed_paid
+        Whether it reserves no money, because an earlier job has probably paid for it.
     is_sent, is_accepted, is_cancelled, is_released
         Whether the order has left, the miner has confirmed it, the job has withdrawn it, and the miner has
         shown a result.
@@ -71,6 +73,7 @@ class Attempt:
     assignment: NativeAssignment
     number: int
     is_kept: bool
+    is_presumed_paid: bool = False
     is_sent: bool = False
     is_accepted: bool = False
     is_cancelled: bool = False
@@ -82,6 +85,11 @@ class Attempt:
     result: NativeResult | None = None
     spool: Path | None = None
     missing: dict[BlobId, int] = field(default_factory=dict)
+
+    @property
+    def reserved_fuel(self) -> int:
+        """The fuel that the miner's cap must cover for it."""
+        return 0 if self.is_presumed_paid else self.unit.work.fuel_limit
 
     @property
     def is_complete(self) -> bool:

@@ -62,6 +62,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 MINERS: Final = 16
+BUDGET: Final = "10000 NOR"
 
 
 class NativeExecutor(futures.Executor):
@@ -73,7 +74,8 @@ class NativeExecutor(futures.Executor):
     Parameters
     ----------
     budget
-        Maximum total cost. It must cover the whole time limit of each running call.
+        Maximum total cost, by default 10,000 NOR. It must cover the whole time limit of each running call.
+        The job locks it, but a detached job without a `budget` locks only what its calls reserve.
     cores_per_call
         Cores that each call reserves and pays for; one by default.
     memory
@@ -133,7 +135,7 @@ class NativeExecutor(futures.Executor):
 
     def __init__(
         self,
-        budget: str | int = "10000 NOR",
+        budget: str | int | None = None,
         *,
         cores_per_call: int | None = None,
         memory: str | int | None = None,
@@ -196,13 +198,16 @@ class NativeExecutor(futures.Executor):
             logs=logs,
         )
         console = console_for(progress)
-        settings = replace(settings_of(budget, options, warns_of_waits=console is None), may_grow=not miners)
+        settings = settings_of(BUDGET if budget is None else budget, options, warns_of_waits=console is None)
+        settings = replace(settings, may_grow=not miners)
         seconds = detach_seconds(detach, resume, native.limits.seconds, replicas, deadline)
         run = run_of(resume, changed, native.files, native.streams, settings.choice)
         if seconds and run is not None:
             from noria.native.client.detached.thread import DetachedThread
 
-            self._detached = DetachedThread(settings, run.folder.path, seconds)
+            self._detached = DetachedThread(
+                settings, run.folder.path, seconds, locks_budget=budget is not None
+            )
             run.withdraw = self._detached.withdraw
         else:
             refuse_prepaid(run)

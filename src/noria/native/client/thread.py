@@ -54,24 +54,29 @@ def native_config(
     plan = config.plan
     count = len(offers)
     limits = sorted(call.fuel_limit * offer.price for miner, offer in offers.items() if miner not in unfit)
-    if (needed := sum(limits[: plan.replicas])) > plan.budget:
-        raise BudgetSpent(
-            f"one call reserves {exact_amount(needed)} for its whole time limit, but the budget is "
-            f"{exact_amount(plan.budget)}: raise the budget, or lower the time limit"
-        )
+    require_budget(plan.budget, sum(limits[: plan.replicas]))
     # Money in a cap cannot move, so half of it stays free, unless every call runs on every miner.
     most = plan.budget // (count if count == plan.replicas else 2 * count)
     # A held result and the call that follows it each reserve a limit, and a third pays for finished calls.
     share = min(most, 3 * limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values()))
+    return directed_config(config, tuple(offers), Wei(share if share >= limits[-1] and not unfit else 0))
+
+
+def require_budget(budget: int, reserved: int) -> None:
+    """Raise `BudgetSpent` unless a budget covers the wei that one call reserves."""
+    if reserved > budget:
+        raise BudgetSpent(
+            f"one call reserves {exact_amount(reserved)} for its whole time limit, but the budget is "
+            f"{exact_amount(budget)}: raise the budget, or lower the time limit"
+        )
+
+
+def directed_config(config: JobConfig, miners: tuple[Address, ...], share: Wei) -> JobConfig:
+    """Return the terms of a native job with these miners, whose caps start at `share`."""
     return replace(
         config,
         plan=replace(
-            plan,
-            details=NATIVE_DETAILS,
-            public=False,
-            named=tuple(offers),
-            miners=count,
-            share=Wei(share if share >= limits[-1] and not unfit else 0),
+            config.plan, details=NATIVE_DETAILS, public=False, named=miners, miners=len(miners), share=share
         ),
         rules=replace(config.rules, public=False, output_bytes_max=OUTPUT_BYTES_MAX, is_native=True),
     )

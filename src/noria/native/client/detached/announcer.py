@@ -58,12 +58,12 @@ class Announcer:
         self._write(f"job {job}: do not leave yet: {obstacle}")
 
 
-def parting_line(view: JobView, abandoned: int) -> str:
+def parting_line(view: JobView, abandoned: int, *, has_expired: bool = False) -> str:
     """Say what goes on without the client, and how many calls do not. Return nothing for a closed job."""
     held = view.detached
     if held is None or not held.calls:
         return ""
-    if view.state != "parked":
+    if has_expired or view.state != "parked":
         return f"job {view.job} is over: `noria job collect {held.folder}` fetches its results within a day."
     unplaced = abandoned + held.waiting
     rest = f" {unplaced:,} further calls wait for the script." if unplaced else ""

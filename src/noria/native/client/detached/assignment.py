@@ -20,14 +20,14 @@ from noria.market.messages import (
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.native.client.assignment import RETRY_SECONDS, NativeAssignment
+from noria.native.client.assignment import RETRY_SECONDS, TOKEN_WEI, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
 from noria.primitives.addresses import checksum_address
 from noria.work.units.receipts import Receipt
 
 KEPT_SECONDS: Final = 10.0
-"""A call from an earlier job is probably paid. It is prepaid only if its result takes longer than this."""
+"""A call from an earlier job is presumed paid, until its miner asks for money or takes longer than this."""
 DOWNLOADS_MAX: Final = 4
 """Most large outputs of one miner that wait in memory, for their rest or for their files."""
 OUTDATED: Final = "it knows calls that the folder lacks, so the folder may be an old copy"
@@ -73,12 +73,19 @@ class PrepaidAssignment(NativeAssignment):
         unit = order.unit
         unit.began_at = self._clock()
         if order.channel == channel_id(self.channel):
-            attempt = Attempt(unit, self, order.number, is_kept=False, is_sent=True)
+            is_kept = unit.work.unit_id in self.kept
+            attempt = Attempt(unit, self, order.number, is_kept, is_presumed_paid=is_kept, is_sent=True)
             self.attempts[attempt.number] = attempt
             unit.attempts.append(attempt)
         else:
             self.kept.add(unit.work.unit_id)
             self.start(unit)
+
+    def start(self, unit: NativeUnit) -> None:
+        """Queue a unit. One that the miner has kept reserves nothing at first."""
+        super().start(unit)
+        attempt = unit.attempts[-1]
+        attempt.is_presumed_paid = attempt.is_kept
 
     # ------------------------------------------------------------ queries
 
@@ -94,6 +101,32 @@ class PrepaidAssignment(NativeAssignment):
         return is_refusing or 0 < self.window <= sum(each.is_sent for each in self.attempts.values())
 
     @property
+    def has_presumed(self) -> bool:
+        """Whether some call is presumed paid, so that its price is not known yet."""
+        return any(each.is_presumed_paid for each in self.pending)
+
+    @property
+    def slack(self) -> int:
+        """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
+        # Any reservation leaves room in the cap, so the token is never added to one.
+        is_token_needed = self.has_presumed and not self.reserved
+        return super().slack - TOKEN_WEI * is_token_needed
+
+    @property
+    def shortfall(self) -> int:
+        """The least raise of the cap that releases a held result, or else lets the next order leave."""
+        # No honest miner asks for more than the limits of its calls.
+        is_held = self.budget.cap < self._needed <= self.budget.received + self.reserved
+        wanted = self._needed if is_held else self._cap_for_next_order()
+        return max(0, wanted - self.budget.cap - self.budget.raising)
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether nothing can happen at this miner until its cap rises."""
+        sent = sum(each.is_sent for each in self.attempts.values())
+        return self.channel.is_ready and sent <= self._held and self.shortfall > 0
+
+    @property
     def is_prepaid(self) -> bool:
         """Whether the miner has confirmed all its calls, and a voucher for their whole limits."""
         if not self.attempts:
@@ -101,7 +134,7 @@ class PrepaidAssignment(NativeAssignment):
         return (
             self.channel.is_ready
             and not self.is_cancelling
-            and all(each.is_accepted for each in self.pending)
+            and all(each.is_accepted and not each.is_presumed_paid for each in self.pending)
             and self.budget.received + self.reserved <= min(self._confirmed_total, self.budget.cap)
         )
 
@@ -123,7 +156,13 @@ class PrepaidAssignment(NativeAssignment):
         self.lacks_room = self.lacks_room and not all(each.is_accepted for each in pending)
         self.blocked_seconds = 0.0 if self.takes_calls else self.blocked_seconds + seconds * is_online
         for attempt in pending:
-            attempt.ran_seconds += seconds * (attempt.is_accepted and not attempt.is_released)
+            if not attempt.is_accepted or attempt.is_released:
+                continue
+            attempt.ran_seconds += seconds
+            # The miner does not say which result it holds for payment, so any may be the one.
+            if attempt.is_presumed_paid and (self._needed or attempt.ran_seconds > KEPT_SECONDS):
+                attempt.is_presumed_paid = False
+                self._unsent.clear()
 
     # ------------------------------------------------------------ orders and vouchers
 
@@ -137,6 +176,10 @@ class PrepaidAssignment(NativeAssignment):
         self.has_caught_up = False
         self._confirmed_total = 0
         super().on_welcome(welcome)
+
+    def _order_again(self, attempt: Attempt, problem: str) -> None:
+        attempt.is_presumed_paid = attempt.is_kept
+        super()._order_again(attempt, problem)
 
     def begin_order(self, attempt: Attempt) -> None:
         """Store the order. Its voucher follows in a poll, once the miner has accepted it."""
@@ -171,11 +214,7 @@ class PrepaidAssignment(NativeAssignment):
         return voucher
 
     def _advance(self) -> int:
-        fuel = sum(
-            each.unit.work.fuel_limit
-            for each in self.pending
-            if each.is_accepted and (not each.is_kept or each.ran_seconds > KEPT_SECONDS)
-        )
+        fuel = sum(each.reserved_fuel for each in self.pending if each.is_accepted)
         return self.budget.received + fuel * self.budget.price
 
     # ------------------------------------------------------------ results

@@ -68,6 +68,10 @@ class JobRecord(msgspec.Struct, frozen=True):
         The wei that the folder's ended jobs have cost, including this one once it `is_over`.
     final_caps
         The caps in a final block, by assignment.
+    unlocked
+        The wei of its budget that it has not taken from the wallet yet.
+    is_for_collecting
+        Whether ``noria job collect`` has opened it, so that it has no script's budget yet.
     """
 
     parked: ParkedJob
@@ -80,6 +84,8 @@ class JobRecord(msgspec.Struct, frozen=True):
     earlier: int
     final_caps: tuple[int, ...] = ()
     is_over: bool = False
+    unlocked: int = 0
+    is_for_collecting: bool = False
 
 
 class _Unit(msgspec.Struct, frozen=True):

@@ -51,9 +51,14 @@ class Dealer:
     def give(self, unit: NativeUnit, miner: PrepaidAssignment) -> None:
         """Queue a call for its chosen miner."""
         self._spare -= self._missing(unit, miner)
-        self._slack[miner] -= unit.work.fuel_limit * miner.budget.price
+        self._slack[miner] -= _reservation(unit, miner)
         self._seconds[miner] += machine_seconds(unit.call, miner.machine)
         miner.start(unit)
 
     def _missing(self, unit: NativeUnit, miner: PrepaidAssignment) -> int:
-        return max(0, unit.work.fuel_limit * miner.budget.price - max(0, self._slack[miner]))
+        return max(0, _reservation(unit, miner) - max(0, self._slack[miner]))
+
+
+def _reservation(unit: NativeUnit, miner: PrepaidAssignment) -> int:
+    """Return the wei that a call reserves at a miner. One that the miner has kept is presumed paid."""
+    return 0 if unit.work.unit_id in miner.kept else unit.work.fuel_limit * miner.budget.price

@@ -21,10 +21,11 @@ from noria.market.requester.journal import DETACHED
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
+from noria.native.client.assignment import TOKEN_WEI
 from noria.native.client.detached.book import JobRecord, OpenOrder
 from noria.native.client.detached.job import Surroundings, absence
 from noria.native.client.search import MinerOffer
-from noria.native.client.thread import native_config
+from noria.native.client.thread import directed_config, require_budget
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
@@ -51,6 +52,8 @@ class Hiring:
         Returns the offers to take for some units, and the first unit that can run.
     fund
         Tries to fill the wallet for a budget.
+    locks_budget
+        Whether a new job locks its whole budget at once, and not only what its calls reserve.
     """
 
     around: Surroundings
@@ -59,6 +62,7 @@ class Hiring:
     ask: Callable[[WorkUnit, Sequence[Address]], Awaitable[tuple[Offers, dict[Address, str]]]]
     choose: Callable[[Sequence[WorkUnit]], Awaitable[tuple[Offers, WorkUnit]]]
     fund: Callable[[Wei], Awaitable[None]]
+    locks_budget: bool = True
 
     async def find(self) -> tuple[JobConfig, JobRecord] | None:
         """Return the folder's job if it still runs. Close it if its deadline has passed."""
@@ -81,6 +85,15 @@ class Hiring:
         rows = [] if job is None else await chain.assignments(job.number)
         self.retire(record, rows)
         return None
+
+    async def with_budget(self, record: JobRecord, budget: int) -> JobRecord:
+        """Give a script's budget to a job that was opened only to collect."""
+        chain = self.around.chain
+        job = await chain.job(record.parked.number)
+        if job is None or job.session_key != PrivateKey(record.parked.session_key).address:
+            return record  # A reorganisation has changed the job, which will be adopted again.
+        locked = job.free + sum(each.cap for each in await chain.assignments(job.number))
+        return msgspec.structs.replace(record, unlocked=max(0, budget - locked), is_for_collecting=False)
 
     def _is_own(self, record: JobRecord) -> bool:
         """Return whether a job has this chain and wallet. Raise `JobError` if not, and it has open orders."""
@@ -128,17 +141,21 @@ class Hiring:
         if units:
             others, first = await self.choose(units)
             offers |= others
+            if not kept and not any(first.unit_id in each.machine.kept for each in offers.values()):
+                require_budget(budget, first.fuel_limit * min(each.price for each in offers.values()))
         elif kept:
-            first = kept[0].unit.work
-            budget = min(budget, sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept))
+            # The ended job had reserved this much for them, whatever its first budget was.
+            budget = sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept)
         else:
             return None
-        config = replace(self.config, plan=replace(self.config.plan, budget=Wei(budget)))
-        config = native_config(config, offers, split_input(first.parts[0].data)[0])
-        await self.fund(Wei(budget))
+        # The wallet may have spent its money on the results that the job is about to fetch.
+        locked = budget if self.locks_budget and not kept else min(budget, _reserved(units, kept, offers))
+        locked = max(locked, TOKEN_WEI * len(offers))
+        await self.fund(Wei(locked))
         now = max(time.time(), (await self.around.chain.head()).timestamp)
         # Money in a cap cannot move, so each cap starts empty, and follows the dealing.
-        plan = replace(config.plan, share=Wei(0), deadline=int(now + self.seconds) + 1)
+        config = directed_config(self.config, tuple(offers), Wei(0))
+        plan = replace(config.plan, budget=Wei(locked), deadline=int(now + self.seconds) + 1)
         parked = ParkedJob(PrivateKey.generate().secret, 0, 0, plan)
         former = self.around.book.job()
         record = JobRecord(
@@ -150,6 +167,8 @@ class Hiring:
             machines=tuple(each.machine for each in offers.values()),
             seconds=self.seconds,
             earlier=0 if former is None else former.earlier,
+            unlocked=max(0, budget - locked),
+            is_for_collecting=not units,
         )
         return parked.configure(config), record
 
@@ -185,3 +204,10 @@ class Hiring:
             if time.monotonic() > end:
                 raise JobStalled(absence(miner, calls, problems[miner], self.around.folder))
             await asyncio.sleep(RETRY_SECONDS)
+
+
+def _reserved(units: Sequence[WorkUnit], kept: Sequence[OpenOrder], offers: Offers) -> int:
+    """Return the wei that units reserve at the dearest miner. Those that miners have kept reserve nothing."""
+    nonces = {each.unit.call.nonce for each in kept}
+    fuel = sum(each.fuel_limit for each in units if split_input(each.parts[0].data)[0].nonce not in nonces)
+    return fuel * max(each.price for each in offers.values())

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import dataclasses
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -28,6 +29,7 @@ from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBook, OrderBookError
 from noria.native.client.detached.dealing import Dealer, queue_seconds
+from noria.native.client.detached.funding import Funding
 from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.waiters import Waiters
 from noria.native.client.job import (
@@ -84,6 +86,8 @@ class DetachedJob:
         The number of calls that the program has dropped before they had a miner.
     is_superseded
         Whether a reorganisation has changed its assignments, so that it must be adopted again.
+    has_expired
+        Whether it has seen its deadline pass.
     """
 
     def __init__(self, around: Surroundings, config: JobConfig, record: JobRecord, waiters: Waiters) -> None:
@@ -94,17 +98,19 @@ class DetachedJob:
             around.transport,
             config,
             journal=around.journal,
-            notices=around.notices,
+            notices=dataclasses.replace(around.notices, budget=self._warn_of_budget),
             clock=self._clock,
         )
         self.record = record
         self.error: JobError | None = None
         self.is_superseded = False
+        self.has_expired = False
         self.refusal: Exception | None = None
         self.abandoned = 0
         self._around = around
         self._book = around.book
         self._waiters = waiters
+        self._funding = Funding(self.lifecycle, record.unlocked, self._save_unlocked, around.notices.budget)
         self._assignments = self.lifecycle.roster.current
         self._units: dict[bytes, NativeUnit] = {}
         self._waiting: dict[NativeUnit, None] = {}
@@ -114,6 +120,7 @@ class DetachedJob:
         """The paid calls of an earlier job whose files are missing. Their orders stay in the book."""
         self._failed = 0
         self._lacks_money = False
+        self._is_spent = False
         self._warned: set[str] = set()
         self._ticked_at = self._clock()
         self._seen_head = 0
@@ -135,7 +142,8 @@ class DetachedJob:
         await self.lifecycle.run(self._watch_chain())
 
     def _has_orders(self) -> bool:
-        if not self.record.parked.number:
+        # A spent job closes, so that the next one can fetch its orders with another budget.
+        if not self.record.parked.number or self._is_spent:
             return False
         with suppress(OrderBookError):
             return self.is_superseded or bool(self._book.order_counts())
@@ -323,6 +331,8 @@ class DetachedJob:
         if any(dealer.can_pay(unit, each) for each in fitting):
             return
         self._lacks_money = self._lacks_money or bool(fitting)
+        if fitting and self._funding.may_lock:
+            return
         has_lost_miner = any(each.is_closing or each.channel.is_over for each in self._assignments)
         if has_lost_miner and self._stalled_seconds < BLOCKED_SECONDS:
             return  # It may have seen the deadline first. The next job then takes the call.
@@ -336,15 +346,32 @@ class DetachedJob:
             )
             self._fail(unit, BudgetSpent(message))
 
+    # ------------------------------------------------------------ money
+
+    @property
+    def _unpaid(self) -> Collection[NativeUnit]:
+        """The calls that wait for money to be dealt."""
+        return self._waiting if self._lacks_money else ()
+
     def _fund(self) -> None:
-        """Raise each cap by exactly what it lacks, or by its part of the money that is left."""
-        lacking = {each: -slack for each in self._assignments if (slack := each.slack) < 0}
-        total = sum(lacking.values())
-        available = min(total, self.lifecycle.budget.available)
-        for assignment, missing in lacking.items():
-            amount = missing * available // total
-            if amount and self.lifecycle.may_raise and not assignment.budget.raising:
-                self.lifecycle.raise_cap(assignment.channel, amount)
+        self._funding.advance(self._unpaid)
+        if self._funding.is_starved:
+            self._is_spent = True
+            raise BudgetSpent(
+                f"the budget cannot pay for {len(self._units):,} calls. Miners keep the finished ones for a "
+                "day: run the script again with a higher budget, or "
+                f"`noria job collect {self._around.folder}`"
+            )
+
+    def _save_unlocked(self, unlocked: int) -> None:
+        record = replace(self.record, unlocked=unlocked)
+        self._book.save_job(record)
+        self.record = record
+
+    def _warn_of_budget(self, message: str) -> None:
+        """Warn that the locked money runs out, unless more can follow or no further call will."""
+        if not (self._funding.may_lock or self.record.is_for_collecting):
+            self._around.notices.budget(message)
 
     # ------------------------------------------------------------ time
 
@@ -359,6 +386,7 @@ class DetachedJob:
             with suppress(ChainAccessError):
                 head = await chain.head()
                 if caps and head.timestamp >= self.record.parked.plan.deadline:
+                    self.has_expired = True
                     raise JobClosed(f"job {self.lifecycle.number} has passed its deadline")
                 if caps != seen or self.lifecycle.problem:
                     seen = caps
@@ -438,9 +466,10 @@ class DetachedJob:
     @property
     def has_caught_up(self) -> bool:
         """Whether the finished results are saved and the lost calls ordered, as far as the miners answer."""
+        is_short = not self._funding.may_lock and self._funding.missing() > 0
         return bool(self._assignments) and all(
             not each.attempts
-            or (each.has_caught_up and each.is_prepaid)
+            or (each.has_caught_up and (each.is_prepaid or is_short))
             or each.blocked_seconds > BLOCKED_SECONDS
             for each in self._assignments
         )
@@ -449,11 +478,10 @@ class DetachedJob:
         """Return why the client cannot leave yet; empty if it can."""
         if not self._assignments:
             return "the job is not open yet"
-        if self._waiting and self._lacks_money:
-            price = min(each.budget.price for each in self._assignments)
-            missing = price * sum(unit.work.fuel_limit for unit in self._waiting)
+        if not self._funding.may_lock and (missing := self._funding.missing(self._unpaid)):
+            count = len(self._unpaid) + sum(len(each.pending) for each in self._assignments if each.slack < 0)
             return (
-                f"the budget cannot prepay {len(self._waiting):,} calls: "
+                f"the budget cannot prepay {count:,} calls: "
                 f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
             )
         if absences := self.absences():
@@ -509,9 +537,15 @@ def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
 
 
 def _is_awaited(assignment: PrepaidAssignment) -> bool:
-    """Return whether a miner may be about to connect. Dealing without it would leave it idle."""
+    """Return whether dealing must wait for a miner.
+
+    One that is about to connect would stay idle. One with calls of an earlier job may still ask for money,
+    which new calls must not take first.
+    """
     channel = assignment.channel
-    return not (channel.is_ready or channel.is_over) and assignment.blocked_seconds <= BLOCKED_SECONDS
+    if channel.is_over or assignment.blocked_seconds > BLOCKED_SECONDS:
+        return False
+    return not channel.is_ready or assignment.has_presumed
 
 
 def _is_occupied(assignment: PrepaidAssignment) -> bool:

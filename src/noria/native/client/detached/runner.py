@@ -208,6 +208,8 @@ class DetachedRunner:
     async def _next_job(self) -> DetachedJob | None:
         terms = await self._hiring.find()
         units = list(self._waiters.units.values())
+        if terms is not None and terms[1].is_for_collecting and not self.collects:
+            terms = terms[0], await self._hiring.with_budget(terms[1], self._budget())
         if terms is None and (units or self.collects):
             terms = await self._hiring.plan(units, self._budget())
         return None if terms is None else DetachedJob(self._around, *terms, self._waiters)
@@ -217,7 +219,8 @@ class DetachedRunner:
         if self.job is None:
             return self._hiring.config.plan.budget
         record = self._around.book.job() or self.job.record
-        return max(0, self.job.lifecycle.budget.total - (record.earlier - self.job.record.earlier))
+        spent = record.earlier - self.job.record.earlier
+        return max(0, self.job.lifecycle.budget.total + self.job.record.unlocked - spent)
 
     async def _has_expired(self, job: DetachedJob) -> bool:
         if job.lifecycle.writer.is_asked_to_close:

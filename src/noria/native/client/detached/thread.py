@@ -46,7 +46,8 @@ QUIET_SECONDS: Final = 1.0
 class DetachedThread(NativeJobThread):
     """A `NativeJobThread` whose calls outlive it for `seconds`. It adopts the folder's job at once.
 
-    A thread that `collects` has no units of its own, and prints only warnings.
+    A thread that `collects` has no units of its own, and prints only warnings. Unless it `locks_budget`,
+    its jobs lock only what their calls reserve.
 
     Attributes
     ----------
@@ -55,11 +56,18 @@ class DetachedThread(NativeJobThread):
     """
 
     def __init__(
-        self, settings: JobThreadSettings, resume: AnyPath, seconds: float, *, collects: bool = False
+        self,
+        settings: JobThreadSettings,
+        resume: AnyPath,
+        seconds: float,
+        *,
+        collects: bool = False,
+        locks_budget: bool = True,
     ) -> None:
         self.graph: TaskGraph | None = None
         self._seconds = seconds
         self._collects = collects
+        self._locks_budget = locks_budget
         self._added_at = -math.inf
         self._maps: set[object] = set()
         self._retriable: dict[object, bytes] = {}
@@ -110,6 +118,7 @@ class DetachedThread(NativeJobThread):
             ask=partial(self._ask_miners, config.plan),
             choose=partial(self._hire, config.plan),
             fund=partial(fund, connected, self.wallet),
+            locks_budget=self._locks_budget,
         )
         self._detached = DetachedRunner(hiring, partial(guarded, self.wallet, journal=self._journal))
         self._detached.collects = self._collects
@@ -250,5 +259,5 @@ class DetachedThread(NativeJobThread):
 
     def _say_goodbye(self) -> None:
         job = self._detached.job
-        if job is not None and (line := parting_line(self.view(), job.abandoned)):
+        if job and (line := parting_line(self.view(), job.abandoned, has_expired=job.has_expired)):
             say(line)

@@ -1,0 +1,127 @@
+"""Move a detached job's money: from the wallet into the job, and from there into the miners' caps.
+
+Money in a cap cannot move, and money in the job stays there until the job ends. Each step therefore takes
+only what the calls lack.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from typing import Final
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.sending import CLOSING_GAS_WEI, TransactionDisplaced, TransactionOverdue
+from noria.market.requester.errors import JobNotOpened
+from noria.market.requester.lifecycle.job import RAISE_RETRY_SECONDS, JobLifecycle
+from noria.native.client.attempts import NativeUnit
+from noria.native.client.detached.assignment import PrepaidAssignment
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+
+STARVED_SECONDS: Final = 15.0
+"""How long a job waits for money once nothing else can happen. A reverted top-up returns within this time."""
+
+
+class Funding:
+    """Raises the caps of one job, and locks more of its budget if they need it.
+
+    Parameters
+    ----------
+    unlocked
+        The wei of the budget that are still in the wallet.
+    save
+        Stores a new value of `unlocked`, or raises `OrderBookError`.
+    warn
+        Gets the message that the wallet cannot pay.
+    """
+
+    def __init__(
+        self,
+        lifecycle: JobLifecycle[PrepaidAssignment],
+        unlocked: int,
+        save: Callable[[int], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        self._lifecycle = lifecycle
+        self._assignments = lifecycle.roster.current
+        self._unlocked = unlocked
+        self._save = save
+        self._warn = warn
+        self._is_locking = False
+        self._is_wallet_short = False
+        self._fed_at = lifecycle.clock()
+
+    @property
+    def may_lock(self) -> bool:
+        """Whether more money can come without the user."""
+        return self._is_locking or (self._unlocked > 0 and not self._is_wallet_short)
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether all calls at the miners have waited for `STARVED_SECONDS` for money that is not there."""
+        return self._lifecycle.clock() - self._fed_at > STARVED_SECONDS
+
+    def missing(self, unpaid: Collection[NativeUnit] = ()) -> int:
+        """Return the wei that the job lacks to prepay the miners' calls and these further ones."""
+        # Any miner may get a call.
+        price = max((each.budget.price for each in self._assignments), default=0)
+        wanted = price * sum(unit.work.fuel_limit for unit in unpaid)
+        wanted += sum(max(0, -each.slack) for each in self._assignments)
+        return max(0, wanted - self._lifecycle.budget.available)
+
+    def advance(self, unpaid: Collection[NativeUnit]) -> None:
+        """Start the transactions that are due. `unpaid` are the calls that wait for money to be dealt."""
+        if self.may_lock and not self._is_locking and (missing := self.missing(unpaid)):
+            self._is_locking = True
+            self._lifecycle.tasks.spawn(self._lock(min(missing, self._unlocked)))
+        if not self.missing():
+            self._raise_caps({each: -each.slack for each in self._assignments})
+        elif not self.may_lock:
+            # Parts of whole limits would help no miner, so each gets only what it needs for its next step.
+            self._raise_caps({each: each.shortfall for each in self._assignments})
+        busy = [each for each in self._assignments if each.attempts]
+        is_waiting = busy and all(each.is_starved for each in busy)
+        if not is_waiting or self.may_lock or not self._lifecycle.is_at_rest:
+            self._fed_at = self._lifecycle.clock()
+
+    def _raise_caps(self, amounts: dict[PrepaidAssignment, int]) -> None:
+        """Raise the caps that the money suffices for, the cheapest first."""
+        lifecycle = self._lifecycle
+        for assignment, amount in sorted(amounts.items(), key=lambda pair: pair[1]):
+            is_possible = lifecycle.may_raise and not assignment.budget.raising
+            if is_possible and 0 < amount <= lifecycle.budget.available:
+                lifecycle.raise_cap(assignment.channel, amount)
+
+    async def _lock(self, amount: int) -> None:
+        chain = self._lifecycle.chain
+        try:
+            balance = await chain.fund(amount + CLOSING_GAS_WEI)
+            if balance >= amount + CLOSING_GAS_WEI:
+                await self._top_up(amount)
+                return
+            self._is_wallet_short = True
+            self._warn(
+                f"{checksum_address(chain.requester)} has {exact_amount(balance)}, too little to lock "
+                f"{exact_amount(amount)} for further calls: send it money and call executor.top_up, or lower "
+                "time_limit"
+            )
+        except (ChainAccessError, JobNotOpened):
+            await asyncio.sleep(RAISE_RETRY_SECONDS)
+        finally:
+            self._is_locking = False
+
+    async def _top_up(self, amount: int) -> None:
+        """Count a top-up before it is sent. After a crash, the job may lock less, but never too much."""
+        self._set_unlocked(self._unlocked - amount)
+        try:
+            await self._lifecycle.top_up(amount)
+        except (TransactionOverdue, TransactionDisplaced):
+            raise  # A block may still include it.
+        except (ChainAccessError, JobNotOpened):
+            self._set_unlocked(self._unlocked + amount)
+            raise
+
+    def _set_unlocked(self, unlocked: int) -> None:
+        self._save(unlocked)
+        self._unlocked = unlocked
