@@ -19,6 +19,8 @@ from tests.market.miner.conftest import modules, pool  # noqa: F401
 pytestmark = pytest.mark.slow
 
 MORE = 50 * NOR
+only_streaming = pytest.mark.parametrize("world", [Streaming], indirect=True)
+"""The simulation's stories show the same for the other kinds."""
 
 
 @pytest.fixture(params=[Verified, Native, Streaming])
@@ -27,6 +29,7 @@ async def world(request, tmp_path, pool, modules, patience):  # noqa: F811
         yield made
 
 
+@only_streaming
 async def test_an_undisturbed_job_pays_its_results_and_gets_the_rest_back(world):
     await world.open()
     await world.settle(await world.call() + await world.call())
@@ -35,6 +38,7 @@ async def test_an_undisturbed_job_pays_its_results_and_gets_the_rest_back(world)
 # ---------------------------------------------------------------- a reverted opening
 
 
+@only_streaming
 async def test_a_reverted_opening_that_returns_keeps_its_receipts(world):
     await world.open()
     first = await world.call()
@@ -119,6 +123,7 @@ async def test_a_top_up_from_another_program_joins_the_budget(world):
 # ---------------------------------------------------------------- a new job number
 
 
+@only_streaming
 async def test_a_renumbered_job_pays_only_under_its_new_number(world):
     await world.open()
     await world.call()
@@ -187,6 +192,7 @@ async def lose_the_working_miner(world):
     return cost, index
 
 
+@only_streaming
 async def test_a_lost_miner_is_paid_for_its_results_and_another_continues(world):
     first, index = await lose_the_working_miner(world)
     await world.until(lambda: world.states()[index] != "ready")

@@ -20,7 +20,7 @@ from dataclasses import replace
 
 from noria.client.job import setup, thread
 from noria.client.job.programs import RUNTIME
-from noria.client.resume import folder, program
+from noria.client.resume import folder, program, samples
 from noria.client.wallet import Wallet
 from noria.market.protocol import work_protocol
 from noria.native.client.detached import collecting
@@ -72,6 +72,7 @@ class Laptop(io.TextIOBase):
         folder._OPEN.clear()
         folder._OPENING = threading.RLock()
         program._RUNNING.clear()
+        samples._returned_in.cache_clear()
         return await run_program(process, main, if_killed)
 
     def write(self, text: str) -> int:

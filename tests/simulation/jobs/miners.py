@@ -1,12 +1,15 @@
 """Miners as a node starts them, with their real journals, stores, settlement and refunds."""
 
 import asyncio
+import pickle
 from contextlib import AsyncExitStack
+from functools import cache
 from types import SimpleNamespace
 
 from noria.bindings.sending import TransactionSender
 from noria.chain.work_archive import WorkArchive
 from noria.client.job.programs import RUNTIME
+from noria.execution.contract import Contract
 from noria.market.protocol import work_protocol
 from noria.node.config import NodeConfig
 from noria.node.services import market, native
@@ -32,9 +35,17 @@ async def start_chain(world: World, miners: int, **options) -> Chain:
     # These two read the blocks of consensus, which is a model.
     market.follow_blocks = lambda *_: asyncio.sleep(0)
     market.batches_in_window = lambda *_: None
+    _cache_decoding()
     chain = await world.create_chain(miners, enrol=False, programs=(PYTHON,), **options)
     await chain.start()
     return chain
+
+
+def _cache_decoding() -> None:
+    """All processes decode the same few answers after each block. Each gets a copy, which it may change."""
+    decode = Contract.decode
+    pickled = cache(lambda *arguments: pickle.dumps(decode(*arguments)))
+    Contract.decode = lambda *arguments: pickle.loads(pickled(*arguments))
 
 
 class Miner:

@@ -1,0 +1,238 @@
+"""The faults and pauses of a story. A fault begins at once and ends by itself, while the story goes on."""
+
+import asyncio
+import contextvars
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from noria.bindings.market.calls import open_directed_call
+from noria.bindings.transactions import sign_transaction
+from noria.execution.system_contracts import JOB_MARKET
+from noria.native.calls import PROGRAM
+from tests.hosting.chain import PRICE, STRANGER
+from tests.simulation.jobs.invariants import check_leaving
+from tests.simulation.jobs.sweep import User
+from tests.simulation.kernel.processes import Computer, Process
+from tests.simulation.kernel.trace import say
+
+AIM_SECONDS = 5
+"""A fault that waits for a step of its process comes after this time at the latest."""
+
+
+def _later(seconds: float, action: Callable[[], object]) -> None:
+    Process.loop.call_later(seconds, action, context=contextvars.Context())
+
+
+async def _aim(process: Process, step: int, action: Callable[[], object]) -> None:
+    """Act before a step of a process, and wait for that."""
+    reached = asyncio.Event()
+
+    def act() -> None:
+        if not reached.is_set():
+            reached.set()
+            action()
+
+    process.before_step(step, act)
+    _later(AIM_SECONDS, act)
+    await reached.wait()
+
+
+def _process_on(user: User, name: str) -> Process | None:
+    if name == "laptop":
+        return user.running and user.running.process
+    return next(
+        (each.process for each in user.miners if each.computer.name == name and each.is_running), None
+    )
+
+
+@dataclass(frozen=True)
+class Pause:
+    seconds: float
+
+    async def play(self, _: User) -> None:
+        await asyncio.sleep(self.seconds)
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Wait until the running program ends."""
+
+    seconds: float = 60
+
+    async def play(self, user: User) -> None:
+        await user.wait(self.seconds)
+
+
+@dataclass(frozen=True)
+class StayAway:
+    """After a script that could leave, wait until its calls have run."""
+
+    async def play(self, user: User) -> None:
+        await check_leaving(user)
+
+
+@dataclass(frozen=True)
+class Interrupt:
+    async def play(self, user: User) -> None:
+        await user.interrupt()
+
+
+@dataclass(frozen=True)
+class Kill:
+    """Kill the running program before its `step` from now."""
+
+    step: int = 0
+
+    async def play(self, user: User) -> None:
+        if program := user.running:
+            user.faults += 1
+            await _aim(program.process, self.step, program.process.kill)
+            await user.wait(1)
+
+
+@dataclass(frozen=True)
+class Restart:
+    """End a miner for some seconds: with SIGTERM, or with SIGKILL before its `step` from now."""
+
+    miner: int
+    seconds: float
+    step: int | None = None
+
+    async def play(self, user: User) -> None:
+        miner = user.miners[self.miner]
+        if not miner.is_running:
+            return
+        if self.step is None:
+            await miner.stop()
+        else:
+            await _aim(miner.process, self.step, miner.process.kill)
+        user.note_trouble(miner.computer, "restart", self.seconds)
+        _later(self.seconds, miner.start)
+
+
+@dataclass(frozen=True)
+class Stall:
+    """Suspend the process on a computer, as a closed lid does."""
+
+    computer: str
+    seconds: float
+    step: int = 0
+
+    async def play(self, user: User) -> None:
+        if process := _process_on(user, self.computer):
+            await _aim(process, self.step, lambda: process.stall(self.seconds))
+            user.note_trouble(process.computer, "stall", self.seconds)
+
+
+@dataclass(frozen=True)
+class FillDisk:
+    computer: str
+    seconds: float
+    step: int = 0
+
+    async def play(self, user: User) -> None:
+        computer = user.computer(self.computer)
+
+        def set_free(free_bytes: int) -> None:
+            say(computer.name, "has room again" if free_bytes else "has a full disk")
+            computer.free_bytes = free_bytes
+
+        if process := _process_on(user, self.computer):
+            await _aim(process, self.step, lambda: set_free(0))
+            user.note_trouble(computer, "disk", self.seconds)
+            _later(self.seconds, lambda: set_free(Computer.free_bytes))
+
+
+@dataclass(frozen=True)
+class Cut:
+    computer: str
+    seconds: float
+
+    async def play(self, user: User) -> None:
+        user.note_trouble(user.computer(self.computer), "network", self.seconds)
+        user.world.network.cut(user.computer(self.computer), self.seconds)
+
+
+@dataclass(frozen=True)
+class Delay:
+    computer: str
+    seconds: float
+    by: float
+
+    async def play(self, user: User) -> None:
+        user.note_trouble(user.computer(self.computer), "network", self.seconds + self.by)
+        user.world.network.delay(user.computer(self.computer), self.by, self.seconds)
+
+
+@dataclass(frozen=True)
+class Lose:
+    """Lose a share of the answers."""
+
+    computer: str
+    seconds: float
+    share: float
+
+    async def play(self, user: User) -> None:
+        user.note_trouble(user.computer(self.computer), "network", self.seconds)
+        user.world.network.lose(user.computer(self.computer), self.share, self.seconds)
+
+
+@dataclass(frozen=True)
+class Skew:
+    """Set a computer's wall clock ahead, until the weather is calm."""
+
+    computer: str
+    by: float
+
+    async def play(self, user: User) -> None:
+        say(f"the clock of {self.computer} is {self.by} s ahead")
+        user.faults += 1
+        user.computer(self.computer).clock_offset = self.by
+
+
+@dataclass(frozen=True)
+class Congest:
+    seconds: float
+
+    async def play(self, user: User) -> None:
+        user.faults += 1
+        user.chain.congest(self.seconds)
+
+
+@dataclass(frozen=True)
+class StallFinality:
+    seconds: float
+
+    async def play(self, user: User) -> None:
+        user.chain.stall_finality(self.seconds)
+
+
+@dataclass(frozen=True)
+class Reorganise:
+    """Replace blocks. If it `renumbers`, a stranger's job overtakes the jobs that they opened."""
+
+    depth: int
+    renumbers: bool = False
+
+    async def play(self, user: User) -> None:
+        access = user.chain.direct.access
+
+        async def open_another() -> None:
+            data = open_directed_call(
+                program_id=PROGRAM,
+                details_hash=bytes(32),
+                session_key=STRANGER.address,
+                max_price=PRICE,
+                replicas=1,
+                public=False,
+                share=0,
+                named=[user.miners[0].key.address],
+                deadline=0,
+            )
+            nonce = await access.nonce(STRANGER.address)
+            fields = {"tip": 1, "fee": 10**9, "gas": 10**6, "to": JOB_MARKET, "value": 1, "data": data}
+            await access.send(sign_transaction(STRANGER, chain_id=access.chain_id, nonce=nonce, **fields))
+
+        user.note_trouble(user.chain.process.computer, "reorganisation", 0)
+        user.chain.reorganise(self.depth, open_another if self.renumbers else None)
+        await asyncio.sleep(1)

@@ -1,0 +1,139 @@
+"""Ways to break Noria's code. Each invariant must catch one of them."""
+
+import time
+from dataclasses import replace
+
+import msgspec
+
+from noria.client.job.thread import JobThread
+from noria.client.resume import run
+from noria.client.resume.record import ResultRecord
+from noria.market.miner.payment.refunds import RefundDuty
+from noria.market.requester.assignment.channel import MinerChannel
+from noria.market.requester.job_contract import JobContract
+from noria.native.client.attempts import Attempt
+from noria.native.client.detached import dealing
+from noria.native.client.detached.assignment import PrepaidAssignment
+from noria.native.client.detached.book import OrderBook
+from noria.native.client.detached.funding import Funding
+from noria.native.client.detached.hiring import Hiring
+from noria.native.client.job import NativeJob
+from noria.native.miner.host import Host
+from noria.native.miner.runs import CallOrder
+from tests.hosting.chain import STRANGER
+
+
+def paid_results_reserve_money() -> None:
+    """As in release 0.4.0, which also spreads a small budget over the caps, and ignores top-ups."""
+    plan = Hiring.plan
+    advance = Funding.advance
+
+    async def plan_within_budget(hiring, units, budget):
+        if (terms := await plan(hiring, units, budget)) is None:
+            return None
+        config, record = terms
+        unlocked = min(record.unlocked, budget - config.plan.budget)
+        return config, msgspec.structs.replace(record, unlocked=max(0, unlocked))
+
+    def spread(funding, unpaid) -> None:
+        if funding.may_lock or not funding.missing():
+            advance(funding, unpaid)
+            return
+        lacking = {each: -each.slack for each in funding._assignments if each.slack < 0}
+        share = funding._lifecycle.budget.available / sum(lacking.values())
+        funding._raise_caps({each: int(wei * share * 0.999) for each, wei in lacking.items()})
+
+    Attempt.is_presumed_paid = property(lambda _: False, lambda *_: None)
+    dealing._reservation = lambda unit, miner: unit.work.fuel_limit * miner.budget.price
+    Hiring.plan = plan_within_budget
+    Funding.advance = spread
+
+
+def a_job_locks_the_default_budget() -> None:
+    plan = Hiring.plan
+    Hiring.plan = lambda hiring, *arguments: plan(replace(hiring, locks_budget=True), *arguments)
+
+
+def a_job_doubles_its_budget() -> None:
+    plan = Hiring.plan
+    Hiring.plan = lambda hiring, units, budget: plan(hiring, units, 2 * budget)
+
+
+def miners_forget_what_is_paid() -> None:
+    CallOrder.mark_paid = lambda _: None
+
+
+def miners_send_no_refunds() -> None:
+    async def step(_) -> None:
+        pass
+
+    RefundDuty.step = step
+
+
+def miners_serve_nobody() -> None:
+    async def serves(*_) -> bool:
+        return False
+
+    Host.serves = serves
+
+
+def a_lost_connection_bans() -> None:
+    MinerChannel.on_disconnected = MinerChannel.ban
+
+
+def the_book_forgets_receipts() -> None:
+    OrderBook.channels = lambda _: ()
+
+
+def vouchers_do_not_run_ahead() -> None:
+    PrepaidAssignment._advance = lambda _: 0
+    PrepaidAssignment.is_prepaid = property(lambda self: all(each.is_accepted for each in self.pending))
+
+
+def top_ups_go_astray() -> None:
+    JobContract.top_up = lambda chain, _, amount: chain._sender.send_call(STRANGER.address, b"", amount)
+
+
+def keys_ignore_the_arguments() -> None:
+    run._key = lambda *_: bytes(32)
+
+
+def results_are_not_saved() -> None:
+    ResultRecord.save = lambda *_: None
+
+
+def no_call_is_placed() -> None:
+    NativeJob._fill = lambda _: None
+
+
+def closing_hangs() -> None:
+    JobThread._end = lambda *_: time.sleep(1_000)
+
+
+def errors_are_raw() -> None:
+    def fail(*_) -> None:
+        raise OSError("no reason")
+
+    JobThread.top_up = fail
+
+
+VARIANTS = {
+    each.__name__: each
+    for each in (
+        paid_results_reserve_money,
+        a_job_locks_the_default_budget,
+        a_job_doubles_its_budget,
+        miners_forget_what_is_paid,
+        miners_send_no_refunds,
+        miners_serve_nobody,
+        a_lost_connection_bans,
+        the_book_forgets_receipts,
+        vouchers_do_not_run_ahead,
+        top_ups_go_astray,
+        keys_ignore_the_arguments,
+        results_are_not_saved,
+        no_call_is_placed,
+        closing_hangs,
+        errors_are_raw,
+    )
+}
