@@ -18,6 +18,7 @@ from noria.hosting.version import CHUNK_BYTES, Update
 from noria.services.client import hosted_service
 from noria.services.client.hosted_service import HostedService, by_kind, close_any
 from noria.services.client.packing import with_settings
+from noria.services.messages import ServiceStatus
 from noria.services.settings import ServiceSettings
 from noria.work.files.manifest import Folder
 
@@ -120,10 +121,13 @@ async def test_no_decision_rests_on_fewer_than_two_hosts(hosted, command, answer
     hosted.lease.reset.assert_not_called()
 
 
-async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_have_told(hosted):
+@pytest.mark.parametrize("phase", ["running", "stopped"])
+async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_have_told(hosted, phase):
     hosted.surveys = [survey(C, number=1), survey(A, C, number=2)]
-    await HostedService(hosted).deploy(packed(), Terms(), print)
-    assert hosted.install.call_args.kwargs["basis"] == Basis(LEASE, 2)
+    service = HostedService(hosted)
+    service._hosts.standing.return_value = Mock(running=ServiceStatus(phase, has_served=True))
+    await service.deploy(packed(), Terms(), print)
+    assert hosted.install.call_args.kwargs["basis"] == Basis(LEASE, 2, is_stopped=phase == "stopped")
 
 
 async def test_silence_is_no_sandboxed_application(hosted):

@@ -96,7 +96,14 @@ async def test_hosts_and_owners_of_the_last_release_work_beside_a_stop(tmp_path)
 
         owner = Owner(group.owner, app, OWNER)
         stale = await owner.survey()
-        await group.deploy()
+        assert await group.finish(calls.take_copy(600, b"killed")) == ""
+        equal = await owner.folder(stale.update.root)
+        stopped = Basis(app.lease, 1, is_stopped=True)
+        await group.finish(
+            owner.install(equal, {}, is_static=False, seconds=60, is_native=True, basis=stopped)
+        )
+        await group.serving()
+
         surveys, survey = [stale], owner.survey
         owner.survey = lambda: asyncio.sleep(0, surveys.pop()) if surveys else survey()
         other = Folder([Entry("app/other", 0, ())], CHUNK_BYTES, bytes(32))

@@ -260,7 +260,10 @@ class HostedApp:
         resets = not saved.is_blank or allowed != old.allowed
         if resets:
             await self.lease.reset(old, allowed)
-        self.report("waiting for the new hosts, who begin when their draw is final")
+        self.report(
+            "waiting for the new hosts, who begin when their draw is final. They are empty, so if this "
+            "command ends early, repeat it"
+        )
         return Basis(dismissed=old.lease if resets else None)
 
     async def top_up(self, amount: int) -> App:

@@ -88,11 +88,13 @@ class Basis:
     therefore never give it a higher number when it learns of another version.
 
     A restore names the lease that it has `dismissed`, which a reorganisation can show again for some blocks.
+    A version that `is_stopped` is replaced even by equal files, because that starts its server.
     """
 
     lease: Hash32 | None = None
     number: int = 0
     dismissed: Hash32 | None = None
+    is_stopped: bool = False
 
     @classmethod
     def of(cls, app: App, survey: Survey) -> Basis:

@@ -311,6 +311,9 @@ class HostedService:
         if status and has_failed(status):
             previous = None  # It has never served either.
             replaces_failure = status.version == basis.number
+        # No head shows the stop of a leader of release 0.4.0.
+        if status and status.phase == "stopped" and not status.replicates_stops:
+            basis = dataclasses.replace(basis, is_stopped=True)
         owner = self._hosted.owner(await self._lease.read())
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
         installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
