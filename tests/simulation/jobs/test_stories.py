@@ -170,6 +170,12 @@ async def a_script_that_was_cut_off_goes_on_after_the_deadline_with_the_rest_of_
     assert len(await locked_wei(user)) == 2
 
 
+async def a_charge_that_comes_after_the_closing_counts_against_the_budget(world):
+    steps = [Sweep(seconds=(19, 19, 5), cores=(1,)), Run(2, deadline=25), Pause(10), Stall("laptop", 15)]
+    user = await play(world, [*steps, Pause(11.3), Stall("miner0", 7), Wait(90)])
+    assert errors_of(user.programs[0]) == [BudgetSpent]
+
+
 async def an_absent_miner_delays_the_next_job_and_the_last_line_says_that_the_job_is_over(world):
     steps = [Sweep(seconds=(15,), cores=(1,)), Run(1, deadline=25), Pause(5), Cut("miner0", 50), Wait()]
     user = await play(world, steps)
@@ -231,6 +237,7 @@ def test_another_miner_continues_for_a_lost_one(kind):
         calls_are_dealt_by_cores_within_an_exact_budget_and_run_alone,
         a_script_that_was_cut_off_goes_on_after_the_deadline_with_the_rest_of_its_budget,
         an_absent_miner_delays_the_next_job_and_the_last_line_says_that_the_job_is_over,
+        a_charge_that_comes_after_the_closing_counts_against_the_budget,
         a_spent_budget_fails_the_remaining_calls,
         a_script_that_dies_again_and_again_pays_once,
     ],

@@ -7,8 +7,10 @@ import time
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import AbstractContextManager, suppress
+from typing import Final
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JournalError
@@ -20,9 +22,12 @@ from noria.native.calls import split_input
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import OrderBookError
 from noria.native.client.detached.hiring import Hiring
-from noria.native.client.detached.job import DetachedJob
+from noria.native.client.detached.job import CHAIN_SECONDS, DetachedJob
 from noria.native.client.detached.waiters import Waiters
 from noria.primitives.addresses import checksum_address
+
+QUIET_BLOCKS: Final = 10
+"""The user is told of a wait for more blocks than this."""
 
 
 class DetachedRunner:
@@ -207,20 +212,42 @@ class DetachedRunner:
 
     async def _next_job(self) -> DetachedJob | None:
         terms = await self._hiring.find()
-        units = list(self._waiters.units.values())
         if terms is not None and terms[1].is_for_collecting and not self.collects:
-            terms = terms[0], await self._hiring.with_budget(terms[1], self._budget())
-        if terms is None and (units or self.collects):
-            terms = await self._hiring.plan(units, self._budget())
+            terms = terms[0], await self._hiring.with_budget(terms[1], await self._budget())
+        if terms is None and (self._waiters.units or self.collects):
+            budget = await self._budget()
+            if not self._is_ending:
+                terms = await self._hiring.plan(list(self._waiters.units.values()), budget)
         return None if terms is None else DetachedJob(self._around, *terms, self._waiters)
 
-    def _budget(self) -> int:
+    async def _budget(self) -> int:
         """Return the budget of a new job. All jobs of one program share one budget."""
         if self.job is None:
             return self._hiring.config.plan.budget
         record = self._around.book.job() or self.job.record
         spent = record.earlier - self.job.record.earlier
+        if record.is_over and self._around.book.order_counts():
+            spent = max(spent, await self._final_charge(self.job.lifecycle.number))
         return max(0, self.job.lifecycle.budget.total + self.job.record.unlocked - spent)
+
+    async def _final_charge(self, number: int) -> int:
+        """Wait until a closed job's miners can commit nothing more, and return the wei that they have.
+
+        Only the chain shows what they have charged for the results that this process has not collected.
+        """
+        is_told = False
+        while (found := await read_job_on_chain(self._around.chain.access, number)) is not None:
+            blocks = (found.refund_block or 0) - found.block
+            if blocks <= 0 or self._is_ending:
+                return found.committed
+            if blocks > QUIET_BLOCKS and not is_told:
+                is_told = True
+                self._around.notices.miners(
+                    f"job {number} is over, but miners can charge for {blocks:,} more blocks. The next job "
+                    "then gets the rest of the budget; running the script again starts it with a new one"
+                )
+            await asyncio.sleep(CHAIN_SECONDS)
+        return 0
 
     async def _has_expired(self, job: DetachedJob) -> bool:
         if job.lifecycle.writer.is_asked_to_close:
