@@ -12,7 +12,7 @@ from noria.market.miner.units import UnitStage
 from noria.market.requester.errors import BudgetSpent, JobStalled
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.scenario import play
-from tests.simulation.jobs.steps import Congest, Cut, Kill, Pause, Reorganise, Restart, StayAway, Wait
+from tests.simulation.jobs.steps import Congest, Cut, Kill, Pause, Reorganise, Restart, Stall, StayAway, Wait
 from tests.simulation.jobs.sweep import LIMIT, Collect, Run, Sweep
 from tests.simulation.kernel.client import simulate
 
