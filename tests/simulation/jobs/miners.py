@@ -1,6 +1,7 @@
 """Miners as a node starts them, with their real journals, stores, settlement and refunds."""
 
 import asyncio
+import contextvars
 import pickle
 from contextlib import AsyncExitStack
 from functools import cache
@@ -14,6 +15,7 @@ from noria.market.protocol import work_protocol
 from noria.node.config import NodeConfig
 from noria.node.services import market, native
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import Error
 from noria.work.runtimes import pinned
 from tests.hosting.chain import OWNER, miner_key
 from tests.simulation.jobs.calls import Jails, Sandboxes
@@ -24,6 +26,7 @@ from tests.simulation.kernel.trace import say
 from tests.simulation.kernel.world import World
 
 PYTHON = pinned(RUNTIME).program_id
+RETRY_SECONDS = 2
 
 
 async def start_chain(world: World, miners: int, **options) -> Chain:
@@ -82,8 +85,18 @@ class Miner:
         node = self._node()
         self._signers = node.signers
         sender = TransactionSender(node.access, self.key)
-        archive = WorkArchive(self.computer.folder / "work")
-        self.service = await market.start_market(node, self.key, sender, archive)
+        try:
+            archive = WorkArchive(self.computer.folder / "work")
+            self.service = await market.start_market(node, self.key, sender, archive)
+            is_whole = self.service.native is not None
+        except (Error, OSError):
+            if self.computer.free_bytes:
+                raise
+            is_whole = False
+        if not is_whole:
+            # A node whose disk is full refuses to start, or offers no native work. Its owner tries again.
+            self.process.loop.call_later(RETRY_SECONDS, self.start, context=contextvars.Context())
+            self.process.kill()
 
     def _node(self) -> SimpleNamespace:
         """Return what `start_market` needs of a `FullNode`."""
