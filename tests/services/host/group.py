@@ -93,7 +93,7 @@ def settings_of(**fields) -> ServiceSettings:
 
 
 class Group(Cluster):
-    """`serves_nobody` are the miners that withhold their consent, and `reserved` is their memory in use.
+    """`reserved` is the memory that each miner's services use.
 
     The miners in `released` start with the code of release 0.4.0.
     """
@@ -105,7 +105,6 @@ class Group(Cluster):
         self.network = MemoryNetwork((), (self.protocol, self.service_protocol), delay=(0, 0.001))
         self.owner = self.links()
         self.services = {}
-        self.serves_nobody = set()
         self.released = set()
         self.reserved = {}
         self.packages = None
@@ -117,14 +116,11 @@ class Group(Cluster):
     def start(self, miner, limit=16):
         key, links, folder = self.chain.miners[miner], self.links(self.peer(miner)), self.folder / miner.hex()
 
-        async def serves(account):
-            return miner not in self.serves_nobody and await is_member(links.access, account)
-
         machine = OwnMachine(
             MachineSettings(folder, 2, 1 << 30, 64 << 20, niceness=0),
             self._view,
             self.packages,
-            serves,
+            partial(is_member, links.access),
             partial(self.reserved.__setitem__, miner),
         )
         consents = Consents(miner, links.access, machine, self.intervals.membership)
