@@ -17,7 +17,9 @@ from tests.simulation.services.faults import (
     LoseHost,
     Pause,
     ReachOnly,
+    Reorganise,
     Restart,
+    Stall,
 )
 from tests.simulation.services.scenario import SCENARIO
 from tests.simulation.services.variants import VARIANTS
@@ -56,6 +58,19 @@ CAUGHT = {
         [Pause(5), LoseHost("leader", "dead"), Pause(16), Close()],
     ),
     "a_copy_waits_for_all_members": ("obeys its owner again", [LoseHost("third", "full")]),
+    "only_the_chain_tells_of_a_takeover": (
+        "every saved row is in a file",
+        [
+            Pause(3),
+            LoseHost("leader", "dead"),
+            Pause(9),
+            # The second order is the last before `close` looks for former leaders.
+            Before("laptop", "TakeCopy", 1, Reorganise(5)),
+            Before("laptop", "TakeCopy", 1, Congest(5)),
+            Before("laptop", "TakeCopy", 1, Stall("laptop", 1)),
+            Close(),
+        ],
+    ),
     "a_leader_needs_no_promise": (
         "no server answers after a later one",
         [Isolate("leader", 20, sees_chain=False), Pause(20)],

@@ -3,12 +3,13 @@
 import asyncio
 from functools import partial
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from noria.cli.app import escrow
 from noria.hosting import messages
+from noria.hosting.client.owner import Owner
 from noria.hosting.hub.calls import reset_call
 from noria.hosting.links import Links
 from noria.network.errors import RequestRefused
@@ -241,6 +242,32 @@ async def an_expelled_leader_hands_over_a_last_copy(stage):
 @story
 async def an_expelled_leader_that_goes_on_is_replaced(stage):
     await takes_over_from_an_expelled_leader(stage, is_honest=False)
+
+
+@story
+async def a_restore_replaces_a_host_that_is_expelled_before_the_first_version(stage):
+    expel = Before("laptop", "receipt", 3, LoseHost("leader", "expelled"))
+    said = await stage.play(Backup(), expel, Restore())
+    assert any("gets a new draw" in line for line in said.lines)
+    assert said.exit_code == 0
+
+
+@story
+async def a_first_version_is_withheld_from_a_host_that_is_expelled_at_the_last_moment(stage):
+    async def install(*arguments, **options):
+        await stage.play(LoseHost("third", "expelled"), Pause(9))
+        return await original(*arguments, **options)
+
+    await stage.play(Close())
+    original = Owner.install
+    with patch.object(Owner, "install", install):
+        assert (await stage.play(Deploy())).has("repeat the command, which draws other hosts")
+    group = stage.group
+    away = next(miner for number, miner in enumerate(group.miners) if number != group.loss.number)
+    stage.world.network.cut(stage.laptop.computer, others=[away.computer])
+    assert (await stage.play(Deploy())).has("take the budget back")
+    stage.world.network.heal()
+    assert (await stage.play(Deploy())).exit_code == 0
 
 
 async def the_stop_of_a_killed_close_ends_within_eleven_minutes(stage):

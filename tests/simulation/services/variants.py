@@ -16,7 +16,7 @@ from noria.services import messages
 from noria.services.client import hosted_service, hosts, starting
 from noria.services.client.hosted_service import HostedService, is_service
 from noria.services.client.hosts import ServiceHosts
-from noria.services.client.set_aside import SetAsideSaver
+from noria.services.client.set_aside import SetAsideSaver, former_leaders
 from noria.services.client.stopping import Stopping
 from noria.services.host import copies, door
 from noria.services.host.allowance import Allowance
@@ -168,6 +168,15 @@ def a_takeover_forgets_the_use() -> None:
 
 
 # ------------------------------------------------------------ commands
+
+
+@variant
+def only_the_chain_tells_of_a_takeover() -> None:
+    async def missing(missing, saver: SetAsideSaver, standing):
+        former = await former_leaders(saver._hosts.access, standing)
+        return [host for host in await missing(saver, standing) if host in former]
+
+    _wrap(SetAsideSaver, "_missing", missing)
 
 
 @variant

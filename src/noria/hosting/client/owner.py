@@ -173,7 +173,14 @@ class Owner:
                     f"see `noria app status {self.app.name}`, and repeat yours if it should win"
                 )
             expelled = await non_members(self._links.access, self.app.hosts) if is_native else []
-            if expelled and self.app.term.members[0] in expelled:
+            if expelled and survey.shown is None:
+                # Hosts shun an expelled one only once they have a service's version.
+                if survey.is_known:
+                    raise HostsFailed(
+                        f"the group has expelled a host of {self.app.name} before its first version: repeat "
+                        "the command, which draws other hosts and pays nothing twice"
+                    )
+            elif expelled and self.app.term.members[0] in expelled:
                 # It would fetch the version from the others, who still await its last copy.
                 problem = "the group has expelled the running host, and no other has taken over yet"
             elif number and (hosts := [host for host in survey.answers if host not in expelled]):

@@ -31,7 +31,7 @@ from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 from noria.services.client.checking import request_status
-from noria.services.client.consent import Binaries, Commands, check_seated, consenting
+from noria.services.client.consent import Binaries, Commands, NoHosts, check_seated, consenting
 from noria.services.client.hidden import hidden_files
 from noria.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.services.client.hosts import ServiceHosts
@@ -167,7 +167,7 @@ class HostedService:
             await try_on_seated(self._hosts, old, new.settings, self._report)
         else:
             await self._open(terms, new.settings, packed.foreign, packed.binaries)
-        await self._hosted.await_final_draw(at_once)
+        basis = await self._await_hosts(new.settings, basis, at_once)
         return await self._replace(previous, new, basis, show_log, check=packed.check)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
@@ -205,7 +205,7 @@ class HostedService:
                 version = self._private(version, "another command has installed a version meanwhile")
         else:
             await self._open(terms, settings, ())
-        await self._hosted.await_final_draw(at_once)
+        basis = await self._await_hosts(settings, basis, at_once)
         return await self._replace(None, version, basis, show_log, backup.state)
 
     async def backup(self, file: Path, *, replace: bool = False) -> Backup:
@@ -268,6 +268,32 @@ class HostedService:
         rent = exact_amount(money.daily_rent(price))
         self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
         await self._hosted.lock(budget, price, use, allowed)
+
+    async def _await_hosts(self, settings: ServiceSettings, basis: Basis, at_once: bool) -> Basis:
+        """Wait for a final draw, and draw again if the group expels a host before the first version.
+
+        Until they have a version, hosts do not know that they keep a service. They would therefore neither
+        replace an expelled leader nor withhold the files from it. Return the basis that holds afterwards.
+        """
+        while True:
+            await self._hosted.await_final_draw(at_once)
+            if basis.lease is not None or not await self._hosts.expelled(app := await self._lease.read()):
+                return basis
+            survey = await self._hosted.survey(app)
+            if survey.shown or not survey.is_known:
+                return basis
+            try:
+                allowed = await consenting(self._hosts, settings, (), app.allowed, self._report, app.hosts)
+            except NoHosts as error:
+                raise OperationError(
+                    f"the group has expelled a host of {self.name} before its first version, and fewer than "
+                    f"three of its other miners consent now. Repeat the command when they do, or take the "
+                    f"budget back with `noria app close {self.name}`"
+                ) from error
+            await self._lease.quote(app.price, allowed)
+            self._report("the group has expelled one of the new hosts, so the service gets a new draw")
+            await self._lease.reset(app, allowed)
+            basis = Basis(dismissed=app.lease)
 
     async def _version(self, app: App, update: Update) -> _Version:
         owner = self._hosted.owner(app)

@@ -61,8 +61,13 @@ class SetAsideSaver:
             )
 
     async def _missing(self, standing: Standing) -> list[Address]:
+        app = standing.app
         former = await former_leaders(self._hosts.access, standing)
-        return sorted(host for host in former if (host, standing.app.term.hash) not in self._cleared)
+        # A reorganisation can undo a takeover for some blocks, and so show the replaced leader again.
+        latest = (await self._hosted.owner(app).survey()).latest
+        if latest and latest.head.members[:1] != app.term.members[:1]:
+            former |= set(app.hosts) - {latest.head.members[0]}
+        return sorted(host for host in former if (host, app.term.hash) not in self._cleared)
 
     async def _save_all_of(self, app: App, host: Address) -> None:
         try:
