@@ -2,7 +2,6 @@
 
 import errno
 import io
-import os
 import stat
 import tarfile
 from types import SimpleNamespace
@@ -120,22 +119,18 @@ def holding(text):
     return Backup(signed(head, *HOSTS), VERSION, state, {**BACKUP.chunks, blob_id(text): text})
 
 
-def test_backups_to_one_name_lose_no_earlier_file_and_keep_none_twice(tmp_path):
+def test_backups_to_one_name_keep_exactly_the_last_other_file(tmp_path):
     (file := tmp_path / "notes.tar").write_text("no backup")
+    previous = tmp_path / "notes.previous.tar"
     said = []
-    for text in (b"one", b"two", b"two"):
-        os.utime(file, (0, 10**9))
-        save_backup(holding(text), file, OWNER, said.append, replace=False)
-    foreign, first = tmp_path / "notes.20010909-014640.tar", tmp_path / "notes.20010909-014640-2.tar"
-    assert set(tmp_path.iterdir()) == {file, foreign, first}
-    assert [str(path) in line for path, line in zip((foreign, first), said, strict=True)] == [True, True]
-    assert foreign.read_text() == "no backup"
-    assert Backup.load(first, OWNER.address).state == holding(b"one").state
-    assert Backup.load(file, OWNER.address).state == holding(b"two").state
-
-    save_backup(holding(b"new"), file, OWNER, pytest.fail, replace=True)
-    assert set(tmp_path.iterdir()) == {file, foreign, first}
-    assert Backup.load(file, OWNER.address).state == holding(b"new").state
+    save_backup(holding(b"one"), file, OWNER, said.append)
+    assert previous.read_text() == "no backup"
+    for text in (b"two", b"three", b"three"):
+        save_backup(holding(text), file, OWNER, said.append)
+    assert set(tmp_path.iterdir()) == {file, previous}
+    assert [str(previous) in line for line in said] == [True] * 3
+    assert Backup.load(previous, OWNER.address).state == holding(b"two").state
+    assert Backup.load(file, OWNER.address).state == holding(b"three").state
 
 
 def test_a_backup_that_cannot_be_written_leaves_the_earlier_one_in_its_place(file, monkeypatch):
@@ -144,6 +139,6 @@ def test_a_backup_that_cannot_be_written_leaves_the_earlier_one_in_its_place(fil
 
     monkeypatch.setattr("noria.primitives.disk.files.sync_descriptor", fail)
     with pytest.raises(OperationError, match=r"notes\.tar cannot be written"):
-        save_backup(holding(b"new"), file, OWNER, pytest.fail, replace=False)
+        save_backup(holding(b"new"), file, OWNER, pytest.fail)
     assert list(file.parent.iterdir()) == [file]
     assert Backup.load(file, OWNER.address).state == STATE

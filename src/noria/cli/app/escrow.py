@@ -54,14 +54,13 @@ async def backup(
             "--from-host", metavar="HOST", help="Save the data that a service's former host has set aside."
         ),
     ] = None,
-    replace: Annotated[bool, typer.Option("--replace", help="Do not keep an earlier FILE.")] = False,
     node: NodeOption = None,
     keys: KeyOptions,
 ) -> Output:
     """Save the code and the state in a file that only you can read.
 
     It checks every byte against the hosts' signatures. One host is enough, and the application may be frozen.
-    A service takes a fresh copy first. An earlier FILE with other content stays, with its date in its name.
+    A service takes a fresh copy first. One earlier FILE stays, with the ending .previous.tar.
     """
     if file.suffix != ".tar":
         raise BadArgument(f"{file} must end with .tar, so that it replaces no other kind of file")
@@ -70,9 +69,9 @@ async def backup(
     key = keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
         if host:
-            saved = await HostedService(hosted).backup_from(host, file, replace=replace)
+            saved = await HostedService(hosted).backup_from(host, file)
         else:
-            saved = await (await by_kind(hosted)).backup(file, replace=replace)
+            saved = await (await by_kind(hosted)).backup(file)
     time = saved.certificate.head.time
     size = saved.state.size
     text = f"{file} holds {name} as of {format_time(time)}, with {size:,} bytes of state"

@@ -270,13 +270,13 @@ class HostedApp:
         """Add wei to the escrow. The application may be anybody's."""
         return await self.lease.top_up(amount)
 
-    async def backup(self, file: Path, *, replace: bool = False) -> Backup:
+    async def backup(self, file: Path) -> Backup:
         """Save the code and the state in a file that only this user can read, as `save_backup` does."""
         owner = self.owner(await self.lease.read())
         survey = await owner.survey()
         saved = await owner.backup(survey)
         self._warn_of_lone_host(survey)
-        save_backup(saved, file, self.key, self.report, replace=replace)
+        save_backup(saved, file, self.key, self.report)
         return saved
 
     async def close(self, *, force: bool = False, flush: Flush | None = None) -> Closing:

@@ -208,15 +208,15 @@ class HostedService:
         basis = await self._await_hosts(settings, basis, at_once)
         return await self._replace(None, version, basis, show_log, backup.state)
 
-    async def backup(self, file: Path, *, replace: bool = False) -> Backup:
+    async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
         self._report("taking a fresh copy")
         if problem := standing.copy_obstacle or await self._hosts.take_copy():
             await warn_of_age(self._hosted, standing, problem)
-        return await self._hosted.backup(file, replace=replace)
+        return await self._hosted.backup(file)
 
-    async def backup_from(self, host: Address, file: Path, *, replace: bool = False) -> Backup:
+    async def backup_from(self, host: Address, file: Path) -> Backup:
         """Save the data that a former leader has set aside. `restore` accepts the file.
 
         What it had set aside before that goes into the current folder.
@@ -224,7 +224,7 @@ class HostedService:
         owner = self._hosted.owner(await self._lease.read())
         newest, *earlier = await list_set_aside(self._hosts, host)
         saved = await fetch_set_aside(owner, host, newest, self._report)
-        save_backup(saved, file, self._hosted.key, self._report, replace=replace)
+        save_backup(saved, file, self._hosted.key, self._report)
         await save_here(self._hosted, owner.app, host, earlier)
         return saved
 
