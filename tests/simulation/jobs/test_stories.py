@@ -110,7 +110,7 @@ class AgeTheBook:
         (path,) = Path("sweep").rglob("orders-1.sqlite")
         with closing(sqlite3.connect(path)) as database, database:
             record = json.loads(database.execute("select record from job").fetchone()[0])
-            del record["unlocked"], record["is_for_collecting"]
+            del record["unlocked"], record["is_for_collecting"], record["highest_budget"]
             database.execute("update job set record = ?", (json.dumps(record).encode(),))
 
 

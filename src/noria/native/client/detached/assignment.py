@@ -46,6 +46,8 @@ class PrepaidAssignment(NativeAssignment):
         Whether the results that it had finished at some time since its greeting are all saved.
     blocked_seconds
         For how long it has been unreachable or full.
+    presumed_seconds
+        For how long it has had calls that are presumed paid.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class PrepaidAssignment(NativeAssignment):
         self.is_closing = False
         self.has_caught_up = False
         self.blocked_seconds = 0.0
+        self.presumed_seconds = 0.0
         self._confirmed_total = 0
         self._last_saved = 0
 
@@ -155,6 +158,7 @@ class PrepaidAssignment(NativeAssignment):
         pending = self.pending
         self.lacks_room = self.lacks_room and not all(each.is_accepted for each in pending)
         self.blocked_seconds = 0.0 if self.takes_calls else self.blocked_seconds + seconds * is_online
+        self.presumed_seconds = self.presumed_seconds + seconds * is_online if self.has_presumed else 0.0
         for attempt in pending:
             if not attempt.is_accepted or attempt.is_released:
                 continue

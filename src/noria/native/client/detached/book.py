@@ -72,6 +72,8 @@ class JobRecord(msgspec.Struct, frozen=True):
         The wei of its budget that it has not taken from the wallet yet.
     is_for_collecting
         Whether ``noria job collect`` has opened it, so that it has no script's budget yet.
+    highest_budget
+        The most wei that a job with its open orders could spend. Collecting them pays no more.
     """
 
     parked: ParkedJob
@@ -86,6 +88,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     is_over: bool = False
     unlocked: int = 0
     is_for_collecting: bool = False
+    highest_budget: int = 0
 
 
 class _Unit(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import CLOSING_GAS_WEI, TransactionDisplaced, TransactionOverdue
-from noria.market.requester.errors import JobNotOpened
+from noria.market.requester.errors import JobNotOpened, NotFunded
 from noria.market.requester.lifecycle.job import RAISE_RETRY_SECONDS, JobLifecycle
 from noria.native.client.attempts import NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
@@ -94,22 +94,29 @@ class Funding:
                 lifecycle.raise_cap(assignment.channel, amount)
 
     async def _lock(self, amount: int) -> None:
-        chain = self._lifecycle.chain
+        """Lock `amount` wei, or as much as the wallet has. A part lets the calls run one after another."""
         try:
-            balance = await chain.fund(amount + CLOSING_GAS_WEI)
-            if balance >= amount + CLOSING_GAS_WEI:
-                await self._top_up(amount)
-                return
-            self._is_wallet_short = True
-            self._warn(
-                f"{checksum_address(chain.requester)} has {exact_amount(balance)}, too little to lock "
-                f"{exact_amount(amount)} for further calls: send it money and call executor.top_up, or lower "
-                "time_limit"
-            )
+            balance = await self._filled_balance(amount + CLOSING_GAS_WEI)
+            affordable = min(amount, balance - CLOSING_GAS_WEI)
+            if affordable > 0:
+                await self._top_up(affordable)
+            if affordable < amount:
+                self._is_wallet_short = True
+                self._warn(
+                    f"{checksum_address(self._lifecycle.chain.requester)} had {exact_amount(balance)}, too "
+                    f"little to lock {exact_amount(amount)} for further calls: send it money and call "
+                    "executor.top_up, or lower time_limit"
+                )
         except (ChainAccessError, JobNotOpened):
             await asyncio.sleep(RAISE_RETRY_SECONDS)
         finally:
             self._is_locking = False
+
+    async def _filled_balance(self, wanted: int) -> int:
+        try:
+            return await self._lifecycle.chain.fund(wanted)
+        except NotFunded:  # The group declines to fill the wallet.
+            return await self._lifecycle.chain.balance()
 
     async def _top_up(self, amount: int) -> None:
         """Count a top-up before it is sent. After a crash, the job may lock less, but never too much."""

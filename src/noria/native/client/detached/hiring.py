@@ -133,19 +133,24 @@ class Hiring:
         for row in self.around.journal.with_key(record.parked.session_key):
             if row.state == DETACHED:
                 self.around.journal.set_state(row.id, "closing")
-        book.save_job(msgspec.structs.replace(record, earlier=earlier, is_over=True))
+        highest = max(record.highest_budget, sum(each.cap for each in rows))  # Caps include the top-ups.
+        book.save_job(msgspec.structs.replace(record, earlier=earlier, is_over=True, highest_budget=highest))
 
     async def plan(self, units: Sequence[WorkUnit], budget: int) -> tuple[JobConfig, JobRecord] | None:
         """Plan a job for the results that miners have kept, and for these units, if there are any."""
         offers, kept = await self._keepers()
+        former = self.around.book.job()
+        # A record of release 0.4.0 has only its first budget.
+        highest_budget = max(former.highest_budget, former.parked.plan.budget) if former and kept else 0
         if units:
             others, first = await self.choose(units)
             offers |= others
             if not kept and not any(first.unit_id in each.machine.kept for each in offers.values()):
                 require_budget(budget, first.fuel_limit * min(each.price for each in offers.values()))
         elif kept:
-            # The ended job had reserved this much for them, whatever its first budget was.
-            budget = sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept)
+            # A miner may have raised its price since, and nobody has agreed to a higher budget.
+            limits = sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept)
+            budget = min(limits, highest_budget)
         else:
             return None
         # The wallet may have spent its money on the results that the job is about to fetch.
@@ -157,7 +162,6 @@ class Hiring:
         config = directed_config(self.config, tuple(offers), Wei(0))
         plan = replace(config.plan, budget=Wei(locked), deadline=int(now + self.seconds) + 1)
         parked = ParkedJob(PrivateKey.generate().secret, 0, 0, plan)
-        former = self.around.book.job()
         record = JobRecord(
             parked=parked,
             rules=config.rules,
@@ -169,6 +173,7 @@ class Hiring:
             earlier=0 if former is None else former.earlier,
             unlocked=max(0, budget - locked),
             is_for_collecting=not units,
+            highest_budget=max(highest_budget, budget),
         )
         return parked.configure(config), record
 

@@ -47,6 +47,8 @@ from noria.primitives.types import Address
 
 BLOCKED_SECONDS: Final = 15.0
 """How long a miner that is unreachable or full keeps its share of the calls that it has not got."""
+PRESUMED_SECONDS: Final = 30.0
+"""How long dealing waits for the prices of a miner's kept calls. One miner must not halt the others."""
 CHAIN_SECONDS: Final = 0.5
 
 
@@ -545,7 +547,9 @@ def _is_awaited(assignment: PrepaidAssignment) -> bool:
     channel = assignment.channel
     if channel.is_over or assignment.blocked_seconds > BLOCKED_SECONDS:
         return False
-    return not channel.is_ready or assignment.has_presumed
+    return not channel.is_ready or (
+        assignment.has_presumed and assignment.presumed_seconds < PRESUMED_SECONDS
+    )
 
 
 def _is_occupied(assignment: PrepaidAssignment) -> bool:

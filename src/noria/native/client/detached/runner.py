@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
-from noria.bindings.market.job_on_chain import read_job_on_chain
+from noria.bindings.market.job_on_chain import JobOnChain, read_job_on_chain
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JournalError
@@ -216,7 +216,8 @@ class DetachedRunner:
             terms = terms[0], await self._hiring.with_budget(terms[1], await self._budget())
         if terms is None and (self._waiters.units or self.collects):
             budget = await self._budget()
-            if not self._is_ending:
+            # The program may have dropped its calls during that wait.
+            if not self._is_ending and (self._waiters.units or self.collects):
                 terms = await self._hiring.plan(list(self._waiters.units.values()), budget)
         return None if terms is None else DetachedJob(self._around, *terms, self._waiters)
 
@@ -236,7 +237,7 @@ class DetachedRunner:
         Only the chain shows what they have charged for the results that this process has not collected.
         """
         is_told = False
-        while (found := await read_job_on_chain(self._around.chain.access, number)) is not None:
+        while (found := await self._read_patiently(number)) is not None:
             blocks = (found.refund_block or 0) - found.block
             if blocks <= 0 or self._is_ending:
                 return found.committed
@@ -248,6 +249,17 @@ class DetachedRunner:
                 )
             await asyncio.sleep(CHAIN_SECONDS)
         return 0
+
+    async def _read_patiently(self, number: int) -> JobOnChain | None:
+        """Read a job. One lost answer must not end a wait of hours."""
+        end = time.monotonic() + self._hiring.config.patience
+        while True:
+            try:
+                return await read_job_on_chain(self._around.chain.access, number)
+            except ChainAccessError:
+                if self._is_ending or time.monotonic() > end:
+                    raise
+            await asyncio.sleep(CHAIN_SECONDS)
 
     async def _has_expired(self, job: DetachedJob) -> bool:
         if job.lifecycle.writer.is_asked_to_close:
