@@ -93,7 +93,7 @@ async def check_refunds(user: User) -> None:
 
 
 async def _locking_jobs(user: User) -> list[int]:
-    jobs = await _own_jobs(user)
+    jobs = await own_jobs(user)
     return [each.job.number for each in jobs if each.locked > DUST_WEI or each.job.state in ACTIVE_STATES]
 
 
@@ -102,7 +102,7 @@ async def wait_for_finality(user: User) -> None:
     await asyncio.sleep(FINAL_DEPTH if user.faults else 0)
 
 
-async def _own_jobs(user: User) -> list[JobOnChain]:
+async def own_jobs(user: User) -> list[JobOnChain]:
     access = user.chain.direct.access
     jobs = [await read_job_on_chain(access, number) for number in range(1, await read_job_count(access) + 1)]
     return [each for each in jobs if each.job.requester == WALLET.address]
@@ -117,7 +117,7 @@ async def audit(user: User) -> None:
     user.world.require(not bans, "no honest miner is banned", [each.reason for each in bans.values()])
     spent = defaultdict(int)
     charging_miners = defaultdict(list)
-    for found in await _own_jobs(user):
+    for found in await own_jobs(user):
         job = found.job
         for row in found.assignments:
             receipts = [user.receipts[job.number, row.k, row.miner, at] for at in range(row.next_index)]
@@ -130,8 +130,8 @@ async def audit(user: User) -> None:
     _check_charges(user, charging_miners)
     _check_budgets(user, spent)
     await _check_locks(user, titles)
-    dust = sum(each.locked for each in await _own_jobs(user))
-    lost = user.wallet_wei - await access.balance(WALLET.address) - _fees(user) - sum(spent.values()) - dust
+    dust = sum(each.locked for each in await own_jobs(user))
+    lost = user.wallet_wei - await access.balance(WALLET.address) - fees(user) - sum(spent.values()) - dust
     user.world.require(not lost, "all balances add up", f"{lost} wei are missing")
 
 
@@ -173,7 +173,7 @@ async def _check_locks(user: User, titles: dict[bytes, str]) -> None:
     runs = {each.process.name: each.step for each in user.programs if isinstance(each.step, Run)}
     # After a fault, the client may repeat a top-up whose fate it does not know.
     limits = len(user.numbers) * (1 + user.faults) + sum(each.top_up for each in runs.values())
-    for job in [each.job for each in await _own_jobs(user)]:
+    for job in [each.job for each in await own_jobs(user)]:
         if runs.get(titles[job.session_key], Run()).budget is None:
             share = locked[job.number] / LIMIT
             user.world.require(
@@ -184,14 +184,14 @@ async def _check_locks(user: User, titles: dict[bytes, str]) -> None:
 async def locked_wei(user: User) -> dict[int, int]:
     """Return what each of the wallet's jobs has taken from it."""
     access = user.chain.direct.access
-    locked = {each.job.number: 0 for each in await _own_jobs(user)}
+    locked = {each.job.number: 0 for each in await own_jobs(user)}
     for event in map(decode_event, await access.logs([JOB_MARKET], (), 0, (await access.head()).number)):
         if isinstance(event, Opened | ToppedUp) and event.job in locked:
             locked[event.job] += event.budget if isinstance(event, Opened) else event.amount
     return locked
 
 
-def _fees(user: User) -> int:
+def fees(user: User) -> int:
     """Return what the wallet has paid for gas."""
     dev = user.chain.direct.chain
     blocks = map(dev.engine.canonical_hash, range(1, dev.head.number + 1))

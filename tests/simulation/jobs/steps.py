@@ -19,11 +19,11 @@ AIM_SECONDS = 5
 """A fault that waits for a step of its process comes after this time at the latest."""
 
 
-def _later(seconds: float, action: Callable[[], object]) -> None:
+def later(seconds: float, action: Callable[[], object]) -> None:
     Process.loop.call_later(seconds, action, context=contextvars.Context())
 
 
-async def _aim(process: Process, step: int, action: Callable[[], object]) -> None:
+async def aim(process: Process, step: int, action: Callable[[], object]) -> None:
     """Act before a step of a process, and wait for that."""
     reached = asyncio.Event()
 
@@ -33,7 +33,7 @@ async def _aim(process: Process, step: int, action: Callable[[], object]) -> Non
             action()
 
     process.before_step(step, act)
-    _later(AIM_SECONDS, act)
+    later(AIM_SECONDS, act)
     await reached.wait()
 
 
@@ -86,7 +86,7 @@ class Kill:
     async def play(self, user: User) -> None:
         if program := user.running:
             user.faults += 1
-            await _aim(program.process, self.step, program.process.kill)
+            await aim(program.process, self.step, program.process.kill)
             await user.wait(1)
 
 
@@ -105,9 +105,9 @@ class Restart:
         if self.step is None:
             await miner.stop()
         else:
-            await _aim(miner.process, self.step, miner.process.kill)
+            await aim(miner.process, self.step, miner.process.kill)
         user.note_trouble(miner.computer, "restart", self.seconds)
-        _later(self.seconds, miner.start)
+        later(self.seconds, miner.start)
 
 
 @dataclass(frozen=True)
@@ -120,7 +120,7 @@ class Stall:
 
     async def play(self, user: User) -> None:
         if process := _process_on(user, self.computer):
-            await _aim(process, self.step, lambda: process.stall(self.seconds))
+            await aim(process, self.step, lambda: process.stall(self.seconds))
             user.note_trouble(process.computer, "stall", self.seconds)
 
 
@@ -138,9 +138,9 @@ class FillDisk:
             computer.free_bytes = free_bytes
 
         if process := _process_on(user, self.computer):
-            await _aim(process, self.step, lambda: set_free(0))
+            await aim(process, self.step, lambda: set_free(0))
             user.note_trouble(computer, "disk", self.seconds)
-            _later(self.seconds, lambda: set_free(Computer.free_bytes))
+            later(self.seconds, lambda: set_free(Computer.free_bytes))
 
 
 @dataclass(frozen=True)
