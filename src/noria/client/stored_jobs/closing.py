@@ -11,13 +11,14 @@ from noria.bindings.sending import TransactionSender
 from noria.client.job.recovery import OrphanedJob, close_orphaned_jobs
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess
-from noria.client.stored_jobs.chain import Connect, read_on_chain, settle
+from noria.client.stored_jobs.chain import Connect, look_up_on_chain, read_on_chain, settle
 from noria.client.stored_jobs.store import FINAL_STATES, NETWORK_IS_GONE, node_of, wallet_of
 from noria.client.wallet import Wallet
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import DELETED, DETACHED, JobJournal, StoredJob
-from noria.market.requester.lifecycle.ending import end_job
+from noria.market.requester.lifecycle.ending import ACTIVE_STATES, end_job
 from noria.primitives.errors import OperationError
+from noria.primitives.keys import PrivateKey
 
 END_SECONDS: Final = 120.0
 """Longest time that `noria job cancel` waits for a job to end."""
@@ -45,17 +46,28 @@ async def cancel_job(node: str | None, journal: JobJournal, stored: StoredJob, c
         return await cancel_job(node, journal, journal.with_key(stored.session_key)[-1], connect)
     if stored.is_alive:
         journal.ask_close(stored.id)
-        return await await_end(journal, stored)
+        stored = await await_end(journal, stored)
+        if stored.state in FINAL_STATES or await _is_closed_on_chain(node, stored, connect):
+            return "the job has ended" if stored.number is None else f"job {stored.number} is {stored.state}"
     return await close_orphaned(node, journal, stored, connect)
 
 
-async def await_end(journal: JobJournal, stored: StoredJob) -> str:
-    """Wait for the process that runs the job to close it."""
+async def _is_closed_on_chain(node: str | None, stored: StoredJob, connect: Connect) -> bool:
+    """Ask the chain, because a process that could not close its job also leaves the row ``closing``."""
+    found, _ = await look_up_on_chain(node, stored, connect)
+    # A reorganisation may have given the job's number to another job of the wallet.
+    if found is None or found.job.session_key != PrivateKey(stored.session_key).address:
+        return False
+    return found.job.state not in ACTIVE_STATES
+
+
+async def await_end(journal: JobJournal, stored: StoredJob) -> StoredJob:
+    """Wait until the process that runs the job has closed it or given up, and return the job's row."""
     end = time.monotonic() + END_SECONDS
     while time.monotonic() < end:
         now = next(each for each in journal.jobs(limit=1_000_000) if each.id == stored.id)
         if now.state in FINAL_STATES or (now.state == "closing" and not now.is_alive):
-            return f"job {now.number} is {now.state}" if now.number is not None else "the job has ended"
+            return now
         if not now.is_alive:
             raise OperationError("the job's process exited before closing the job: run this command again")
         await asyncio.sleep(POLL_SECONDS)
