@@ -1,0 +1,239 @@
+"""Recorded stories. Each ends with the calm weather and the audit of all stories, and adds its own checks."""
+
+import itertools
+from contextlib import closing
+from dataclasses import dataclass
+
+import pytest
+
+from noria.bindings.market.values import JobState
+from noria.bindings.market.views import read_job
+from noria.client.providers.node_errors import NodeUnreachable
+from noria.client.stored_jobs.store import explain_job, job_values
+from noria.market.requester.errors import BudgetSpent, JobClosed, JobNotOpened
+from noria.market.requester.journal import JobJournal
+from noria.primitives.types import NOR
+from tests.simulation.jobs.invariants import locked_wei
+from tests.simulation.jobs.laptop import WALLET
+from tests.simulation.jobs.steps import Congest, Cut, Kill, Pause, Reorganise, Stall, Wait
+from tests.simulation.kernel.client import simulate
+from tests.simulation.lingering.desk import COST, Market
+from tests.simulation.lingering.scenario import play
+from tests.simulation.lingering.steps import Cancel, KillGuard, Pay, Reboot, Script
+
+pytestmark = pytest.mark.slow
+LINGERS = [Market(1), Script(linger=5), Wait()]
+
+
+@dataclass(frozen=True)
+class Look:
+    """Call ``await check(desk)`` in the middle of a story."""
+
+    check: object
+
+    async def play(self, desk):
+        await self.check(desk)
+
+
+def job_is(number, state):
+    async def check(desk):
+        assert (await read_job(desk.chain.direct.access, number)).state is state
+
+    return Look(check)
+
+
+def ends(desk):
+    return [(each.view.job, each.view.state) for each in desk.turns if each.view]
+
+
+def errors(desk):
+    return [type(error) for each in desk.programs for error in each.errors]
+
+
+def check(story, *arguments):
+    outcome = simulate(story, *arguments)
+    assert not outcome.invariant, str(outcome)
+
+
+# ---------------------------------------------------------------- adoption
+
+
+async def each_script_has_its_own_costs_and_none_sends_a_transaction(world):
+    async def look(desk):
+        rows = desk.rows()
+        assert await desk.chain.direct.access.nonce(WALLET.address) == 2  # The opening and the draw.
+        assert [job_values(row)["state"] for row in rows] == ["lingering", "adopted", "adopted"]
+        assert "lingers for" in str(explain_job(rows[0], None))
+        with closing(JobJournal()) as journal:
+            assert [len(journal.receipts(row.id)) for row in rows] == [3, 3, 1]
+
+    desk = await play(world, [*LINGERS, Script((1, 1, 1), linger=5, executors=2), Wait(), Look(look)])
+    assert ends(desk) == [(1, "lingering")] * 3
+    assert [int(each.view.assignments[0].earned) for each in desk.turns] == [COST, 3 * COST, 3 * COST]
+
+
+async def an_adopter_can_spend_its_whole_budget_and_no_more(world):
+    steps = [Market(1), Script((1, 1, 1), linger=5, budget=4), Wait(), Script((1,) * 5, budget=4), Wait()]
+    desk = await play(world, steps)
+    assert [(each.view.job, len(each.results)) for each in desk.turns] == [(1, 3), (1, 4)]
+    assert errors(desk) == [BudgetSpent]
+    assert await locked_wei(desk) == {1: 7 * COST}
+
+
+async def a_wallet_that_cannot_refill_the_job_does_not_adopt_it(world):
+    async def empty_the_wallet(desk):
+        left = await desk.chain.direct.access.balance(WALLET.address) - NOR // 10 - COST // 2
+        await Pay(more=left / COST).play(desk)
+
+    desk = await play(world, [*LINGERS, Look(empty_the_wallet), Wait(), Script(), Wait()])
+    assert desk.rows()[-1].wants_close
+    assert desk.turns[1].key != desk.turns[0].key
+
+
+async def two_scripts_race_each_other_and_the_guard(world, pause, winners):
+    desk = await play(world, [*LINGERS, Pause(pause), Script(linger=1), Script(linger=1), Wait()])
+    assert sum(each.view.job == 1 for each in desk.turns[1:]) == winners
+    assert not errors(desk)
+
+
+@pytest.mark.parametrize(("pause", "winners"), [(0, 1), (4.8, 1), (5, 0)])
+def test_two_scripts_race_each_other_and_the_guard(pause, winners):
+    check(two_scripts_race_each_other_and_the_guard, pause, winners)
+
+
+# ---------------------------------------------------------------- deaths
+
+
+async def a_script_dies_at_each_write_of_adopting_and_parking(world):
+    @dataclass(frozen=True)
+    class DieAtEachWrite:
+        async def play(self, desk):
+            for write in itertools.count():
+                await Script(linger=5, budget=200).play(desk)
+                await desk.wait(20)
+                await Script(linger=5, budget=200).play(desk)
+                process = desk.running.process
+                process.before_step(write, process.kill, "write")
+                await desk.wait(20)
+                if desk.turns[-1].view:
+                    assert write >= 7
+                    return
+
+    desk = await play(world, [Market(1), DieAtEachWrite()])
+    assert not errors(desk)
+
+
+@pytest.mark.long
+def test_a_script_dies_at_each_write_of_adopting_and_parking():
+    check(a_script_dies_at_each_write_of_adopting_and_parking)
+
+
+async def a_killed_script_gets_its_budget_back_and_a_suspended_one_keeps_its_job(world):
+    steps = [Market(1), Script((3,), linger=0), Pause(4), Stall("laptop", 55)]
+    steps += [Script((1, 15), linger=0), Pause(6), Kill(), Pause(28), job_is(2, JobState.ASSIGNED), Pause(15)]
+    desk = await play(world, [*steps, job_is(2, JobState.ENDED), job_is(1, JobState.ASSIGNED)])
+    assert [each.results for each in desk.turns] == [[0], [1]]
+    assert desk.rows()[0].state == "closed"
+
+
+async def the_next_script_closes_a_job_that_has_lost_its_guard(world, loss):
+    desk = await play(
+        world, [*LINGERS, loss, Script((5,), linger=0), Wait(), Pause(6), job_is(1, JobState.ENDED)]
+    )
+    assert ends(desk) == [(1, "lingering"), (2, "closing")]
+
+
+@pytest.mark.parametrize("loss", [KillGuard(), Reboot()], ids=repr)
+def test_the_next_script_closes_a_job_that_has_lost_its_guard(loss):
+    check(the_next_script_closes_a_job_that_has_lost_its_guard, loss)
+
+
+async def a_guard_tries_again_until_a_node_answers(world):
+    steps = [*LINGERS, Cut("laptop", 20), Pause(20), job_is(1, JobState.ASSIGNED), Pause(20)]
+    await play(world, [*steps, job_is(1, JobState.ENDED)])
+
+
+# ---------------------------------------------------------------- commands
+
+
+async def cancel_closes_a_lingering_job_and_waits_for_the_refund(world):
+    await play(world, [Market(1), Script(linger=600), Wait(), Cancel(), Wait(), job_is(1, JobState.ENDED)])
+
+
+async def cancel_does_not_call_a_job_closing_that_its_script_could_not_close(world):
+    desk = await play(world, [Market(1), Script((60,)), Pause(4), Cut("laptop", 25), Cancel(), Wait()])
+    assert errors(desk) == [JobClosed, NodeUnreachable]
+
+
+async def cancel_closes_a_job_that_its_script_could_not_close(world):
+    steps = [Market(1), Script((60,)), Pause(4), Cut("laptop", 23), Cancel(), Stall("laptop", 25, step=1)]
+    desk = await play(world, [*steps, Wait(), job_is(1, JobState.ENDED)])
+    assert not desk.turns[0].runner.is_closed_on_chain
+
+
+async def two_payments_at_once_unlock_the_money_and_each_pays_once(world, by_node):
+    # Each payment alone needs no locked money.
+    pay = Pay(0.55, by_node=by_node)
+    steps = [Market(1), Script(linger=600), Wait(), pay, pay, Wait(), job_is(1, JobState.ENDED)]
+    desk = await play(world, steps)
+    assert [is_confirmed for _, is_confirmed in desk.payments.values()] == [True, True]
+    assert desk.rows()[0].state == "closed"
+
+
+@pytest.mark.parametrize("by_node", [False, True])
+def test_two_payments_at_once_unlock_the_money_and_each_pays_once(by_node):
+    check(two_payments_at_once_unlock_the_money_and_each_pays_once, by_node)
+
+
+# ---------------------------------------------------------------- reorganisations
+
+
+async def a_reorganised_job_is_left_to_its_guard(world):
+    steps = [
+        Market(1),
+        Script((0,)),
+        Wait(),
+        Reorganise(6, renumbers=True),
+        Pause(5),
+        Script(linger=1),
+        Wait(),
+    ]
+    desk = await play(world, steps)
+    assert (desk.turns[1].view.job, desk.turns[1].view.spent_earlier) == (3, "0")
+    assert desk.rows()[-1].wants_close
+
+
+async def an_adopted_job_that_is_renumbered_starts_from_zero_and_closes(world):
+    steps = [Market(1), Script((0,)), Wait(), Script((3,)), Pause(0.5), Reorganise(6, renumbers=True), Wait()]
+    desk = await play(world, steps)
+    assert ends(desk) == [(1, "lingering"), (2, "closing")]
+    assert (desk.turns[1].view.spent, desk.turns[1].view.spent_earlier) == (str(COST), "0")
+    assert not errors(desk)
+
+
+async def an_adopted_job_that_vanishes_fails_by_name(world):
+    steps = [Market(1), Script((0,)), Wait(), Script((30,)), Pause(0.5), Congest(25), Reorganise(6), Wait()]
+    desk = await play(world, steps)
+    assert errors(desk) == [JobNotOpened]
+    assert "reverted the adopted job 1" in desk.turns[1].view.problem
+    assert desk.turns[1].view.state != "lingering"
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        each_script_has_its_own_costs_and_none_sends_a_transaction,
+        an_adopter_can_spend_its_whole_budget_and_no_more,
+        a_wallet_that_cannot_refill_the_job_does_not_adopt_it,
+        a_killed_script_gets_its_budget_back_and_a_suspended_one_keeps_its_job,
+        a_guard_tries_again_until_a_node_answers,
+        cancel_closes_a_lingering_job_and_waits_for_the_refund,
+        cancel_does_not_call_a_job_closing_that_its_script_could_not_close,
+        cancel_closes_a_job_that_its_script_could_not_close,
+        a_reorganised_job_is_left_to_its_guard,
+        an_adopted_job_that_is_renumbered_starts_from_zero_and_closes,
+        an_adopted_job_that_vanishes_fails_by_name,
+    ],
+)
+def test_that(story):
+    check(story)
