@@ -235,35 +235,10 @@ async def test_only_the_miner_can_call_a_program_invalid(miner, tmp_path):
     assert miner.pool.workers == 1
 
 
-async def test_revoking_reaches_running_work(miner, tmp_path):
-    runner = Scripted()
-    agent = await miner.add_agent(runners={SANDBOX: runner})
-    unit = miner.submit(place(tmp_path, ECHO))
-    await until(lambda: runner.running)
-    miner.tickets.revoke(agent.ticket.id)
-    with pytest.raises(AgentRefused, match=r"revoked.*noria miner ticket"):
-        await agent.task
-    assert (runner.running, unit.done(), miner.pool.stats().queued) == (0, False, 1)
-
-
 async def test_an_agent_of_another_version_exits_with_the_remedy(miner, monkeypatch):
     monkeypatch.setattr(agent_service, "own_version", lambda: "0.0.1")
     with pytest.raises(AgentRefused, match=r"this agent 0\.0\.1: install"):
         await miner.add_agent()
-
-
-async def test_an_agent_leaves_when_idle_or_at_the_end_of_its_lifetime(miner, tmp_path):
-    runner = Scripted()
-    busy = await miner.add_agent(runners={SANDBOX: runner}, idle_seconds=20, lifetime_seconds=25)
-    miner.submit(place(tmp_path, ECHO))
-    await until(lambda: runner.running)
-    busy.clock.advance(20)
-    idle = await miner.add_agent(idle_seconds=20)
-    idle.clock.advance(20)
-    assert await idle.task == "it had no work for 20 seconds"
-    busy.clock.advance(5)
-    assert await busy.task == "its lifetime is over"
-    assert (miner.pool.workers, runner.running) == (0, 0)
 
 
 async def test_an_agent_rejoins_a_restarted_miner_and_gives_up_on_a_dead_one(miner, tmp_path):

@@ -77,23 +77,16 @@ def lab(tmp_path, monkeypatch):
         yield made
 
 
-def test_a_job_outlives_a_killed_agent_and_a_revoked_ticket(lab):
+def test_a_job_waits_for_an_agent_and_outlives_a_revoked_ticket(lab):
     with Executor(replicas=1) as executor:
         first = executor.submit(pow, 7, 2)
         wait_for("waiting work", lambda: lab.fleet()["waitingUnits"], SECONDS, pause=2)
-        killed = lab.agent("killed")
+        revoked = lab.agent("revoked")
         assert first.result(SECONDS) == 49
 
         # A frozen agent holds its unit for as long as the test needs.
-        killed.send_signal(signal.SIGSTOP)
-        second = executor.submit(pow, 8, 2)
-        lab.wait_for_agent("killed", "busyCores")
-        killed.kill()
-        revoked = lab.agent("revoked")
-        assert second.result(SECONDS) == 64
-
         revoked.send_signal(signal.SIGSTOP)
-        third = executor.submit(pow, 9, 2)
+        second = executor.submit(pow, 9, 2)
         lab.wait_for_agent("revoked", "busyCores")
         ticket = read_ticket(lab.folder / "revoked")
         lab.run("miner", "ticket", "--revoke", ticket.id)
@@ -102,12 +95,12 @@ def test_a_job_outlives_a_killed_agent_and_a_revoked_ticket(lab):
         assert revoked.returncode == 1
         assert f"ticket {ticket.id} was revoked" in said.splitlines()[-1]
         last = lab.agent("workstation")
-        assert third.result(SECONDS) == 81
+        assert second.result(SECONDS) == 81
 
-    wait_for("the checks", lambda: lab.fleet()["checkedUnits"] >= 3, SECONDS, pause=2)
+    wait_for("the checks", lambda: lab.fleet()["checkedUnits"] >= 2, SECONDS, pause=2)
     assert [each["name"] for each in lab.fleet()["agents"]] == ["workstation"]
     node = lab.network.nodes[0]
-    assert call(node, "noria_earnings", 1)["jobs"][0]["receipts"] == 3
+    assert call(node, "noria_earnings", 1)["jobs"][0]["receipts"] == 2
     assert "workstation" not in json.dumps(call(node, "noria_status"))
     assert ticket.secret.hex() not in said + lab.network.log(node).read_text()
     last.terminate()

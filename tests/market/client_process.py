@@ -18,7 +18,6 @@ from typing import Any
 import msgspec
 
 from noria import Executor
-from noria.client.job import guard
 
 
 def spin(number: int, rounds: int) -> int:
@@ -71,17 +70,8 @@ def is_banned(place: dict[str, Any]) -> bool:
     return place["state"] == "banned" or "banned earlier" in place["reason"]
 
 
-def hurry_guard(seconds: float) -> None:
-    """Shorten the pauses of this program's guard, which is a process of its own."""
-    start, _, call = guard._START.rpartition("; ")
-    change = f"close_after_death.__globals__.update(GRACE_SECONDS={seconds}, RETRY_SECONDS={seconds})"
-    guard._START = f"{start}; {change}; {call}"
-
-
 def main(task: dict[str, Any]) -> None:
     warnings.simplefilter("ignore")
-    if "grace" in task:
-        hurry_guard(task["grace"])
     units, rounds = task["units"], task["rounds"]
     wanted = {number: spin(number, rounds) for number in range(units)} if task.get("checks", True) else {}
     with Executor(progress=False, dispute=False, **task.get("settings", {})) as executor:

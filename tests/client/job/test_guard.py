@@ -1,26 +1,20 @@
-"""The guard that closes the job of a killed client, on a local network with the real contracts."""
+"""The process of a job's guard. `tests/client/linger/test_scripts.py` lets real guards close jobs."""
 
 import os
 import signal
 import subprocess
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from noria.bindings.market.events import Ended
-from noria.bindings.market.values import JobState
 from noria.client.job.guard import GUARD_VARIABLE
-from tests.client.runtime import python_runtime
-from tests.market.processes import SECONDS, market_of
-from tests.node.networks import quick_network, wait_for
-from tests.work.programs import assert_gone
+from tests.market.processes import SECONDS
+from tests.node.networks import wait_for
 
 pytestmark = pytest.mark.slow
 
-ROUNDS = 150_000
-GRACE_SECONDS = 3
 CLIENT = """
 import os, sys
 from pathlib import Path
@@ -92,42 +86,3 @@ def test_the_guard_can_be_turned_off(tmp_path, monkeypatch):
     with client(tmp_path) as process:
         assert process.stdout.readline() == b"\n"
         assert guards_of(process.pid) == []
-
-
-@pytest.mark.long
-@pytest.mark.timeout(400)
-def test_a_killed_client_gets_its_budget_back_and_a_suspended_one_keeps_its_job(tmp_path, handles):
-    python_runtime()
-    settings = {"budget": "1 NOR", "miners": 1, "replicas": 1}
-    with quick_network(tmp_path / "net", 1) as network, market_of(network, tmp_path) as market:
-        [node], user = network.nodes, market.user()
-        suspended = user.start(
-            node, units=2, rounds=ROUNDS, settings=settings, holds=True, grace=GRACE_SECONDS
-        )
-        suspended.has_done(2)
-        kept, idle_guard = market.job_of(user), guard_of(suspended.process.pid, handles)
-        suspended.process.send_signal(signal.SIGSTOP)
-        killed = user.start(
-            node, units=400, rounds=ROUNDS, checks=False, settings=settings, grace=GRACE_SECONDS
-        )
-        killed.has_done(6)
-        job, guard = market.job_of(user), guard_of(killed.process.pid, handles)
-        # Nobody collects the process yet, so the journal takes it for alive.
-        os.killpg(killed.process.pid, signal.SIGKILL)
-
-        money = market.wait_money(
-            "the budget is back and the miner is paid",
-            lambda money: money.states[job] is JobState.ENDED and money.paid[job] == money.committed[job],
-        )
-        with closing(user.journal()) as journal:
-            received = sum(int(receipt.price) for receipt in journal.receipts(journal.find(job).id))
-            assert money.paid[job] >= received > 0
-            [ended] = money.of(Ended, job)
-            assert ended.refund == money.put_in[job] - money.paid[job] > 0
-            wait_for("the guard ends", lambda: not command_of(guard), SECONDS)
-            assert journal.find(job).state == "closed"
-
-        assert market.money().states[kept] is JobState.ASSIGNED
-        suspended.process.send_signal(signal.SIGCONT)
-        assert suspended.finish()["failed"] == 0
-        assert_gone(idle_guard)

@@ -1,52 +1,41 @@
-"""A user's script that prints the last snapshot of each executor. It can kill itself at a journal write."""
+"""A user's script that prints the last snapshot of each executor. It can kill its process group."""
 
-import itertools
 import json
 import os
 import signal
 import sys
-import time
 
 import msgspec
 
 from noria import Executor
+from noria.client.job import guard
 from noria.client.linger.lingering import Lingering
-from noria.market.requester.journal import JobJournal
-from tests.market.client_process import hurry_guard
 
 
 def work(number):
     return number + sum(0 for _ in range(300_000))
 
 
-def die_at(point):
-    """Die before the write with this number, or else after the last one."""
-    writes = itertools.count()
-    start = JobJournal.__init__
-
-    def die(*_):
-        os.kill(os.getpid(), signal.SIGKILL)
-
-    def trace(statement):
-        if statement.startswith(("update", "insert into", "COMMIT")) and next(writes) == point:
-            die()
-
-    def open_traced(journal):
-        start(journal)
-        journal._database.set_trace_callback(trace)
-
-    JobJournal.__init__ = open_traced
-    Lingering.close = die
+def hurry_guard(seconds):
+    """Shorten the pauses of this program's guard, which is a process of its own."""
+    start, _, call = guard._START.rpartition("; ")
+    change = f"close_after_death.__globals__.update(GRACE_SECONDS={seconds}, RETRY_SECONDS={seconds})"
+    guard._START = f"{start}; {change}; {call}"
 
 
-def main(executors=1, dies_at=None, starts_at=0, **options):
+def die(*_):
+    os.killpg(os.getpid(), signal.SIGKILL)
+
+
+def main(executors=1, dies="", **options):
     hurry_guard(0.5)
-    if dies_at is not None:
-        die_at(dies_at)
+    if dies == "after parking":
+        Lingering.close = die
     for _ in range(executors):
         with Executor(miners=1, replicas=1, **options) as executor:
-            time.sleep(max(0, starts_at - time.time()))
             assert list(executor.map(work, range(2), chunksize=1)) == [0, 1]
+            if dies == "before parking":
+                die()
         print(msgspec.json.encode(executor.stats()).decode())
 
 

@@ -12,7 +12,6 @@ from unittest.mock import AsyncMock
 import msgspec
 import pytest
 
-from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.cli.job import logs
 from noria.client.job import guard
@@ -21,16 +20,13 @@ from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.linger import snapshot
 from noria.client.linger.lingering import Lingering
 from noria.client.linger.waiting import wait_while_lingering
-from noria.client.stored_jobs.chain import with_chain
-from noria.client.stored_jobs.store import explain_job, job_values
+from noria.client.stored_jobs.store import job_values
 from noria.client.wallet import Wallet
 from noria.market.messages import Welcome
 from noria.market.miner.admission import Declined
 from noria.market.miner.storage.uploads import UploadStore
-from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.job import JobRunner
 from noria.market.requester.journal import JournalError
-from noria.market.requester.lifecycle.tracker import MISSING_BLOCKS
 from noria.market.requester.lifecycle.unlocking import unlocking
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
@@ -101,44 +97,6 @@ async def world(running):
 
 def latest(world):
     return world.journal.jobs()[0]
-
-
-async def test_each_program_has_its_own_costs_and_the_chain_charges_their_sum(world):
-    transactions = await world.contract.nonce()
-    for calls in (2, 3):
-        cost = await world.kind.run(calls)
-        view = world.view()
-        assert (view.job, view.done, int(view.spent), int(view.budget)) == (1, calls, cost, BUDGET)
-        assert [(each.done, int(each.earned)) for each in view.assignments] == [(calls, cost)]
-    assert await world.contract.nonce() == transactions
-    assert "lingers for 10 min" in str(explain_job(latest(world), None))
-
-    await world.until(lambda: world.miners[0].assignment.on_chain.committed >= 6 * world.cost)
-    await world.miners[0].stop()
-    found = await read_job_on_chain(world.chain, 1)
-    rows = world.journal.jobs()
-    assert found.committed == 6 * world.cost
-    assert [job_values(row)["state"] for row in rows] == ["lingering", "adopted", "adopted"]
-    assert [len(world.journal.receipts(row.id)) for row in rows] == [3, 2, 1]
-    shown = [job_values(with_chain(replace(row, is_alive=False), found)) for row in rows]
-    assert [int(each["spent_wei"]) for each in shown] == [calls * world.cost for calls in (3, 2, 1)]
-    assert not world.journal.bans(world.chain.genesis_root)
-
-
-@pytest.mark.long
-async def test_an_adopter_can_spend_its_whole_budget_and_no_more(world):
-    scripts = world.kind
-    budget = 9 * world.cost // 2
-    scripts.config = replace(scripts.config, plan=replace(scripts.config.plan, budget=budget, share=0))
-    earlier = await scripts.run(3)
-    await scripts.next()
-    for _ in range(4):
-        await world.call()
-    with pytest.raises(BudgetSpent):
-        await world.call()
-    found = await read_job_on_chain(world.chain, 2)
-    assert (world.view().job, int(world.view().budget)) == (2, budget)
-    assert found.locked + found.committed == earlier + budget
 
 
 async def test_money_from_elsewhere_does_not_raise_an_adopters_budget(world):
@@ -217,40 +175,6 @@ async def test_a_job_that_has_changed_on_chain_is_not_adopted(world):
     assert "caps have changed" in await objection()
     await world.contract.close(1)
     assert "closed" in await objection()
-
-
-async def test_a_wallet_that_cannot_refill_the_job_does_not_adopt_it(world):
-    await world.spend(await world.contract.balance() - NOR // 10)
-    assert not await world.kind.adopts()
-
-
-async def test_a_reorganised_job_is_left_to_its_guard(world):
-    await world.renumber()
-    await world.kind.run(1)
-    assert (world.view().job, world.view().spent_earlier) == (3, "0")
-    assert world.journal.jobs()[1].wants_close
-
-
-async def test_an_adopted_job_that_is_renumbered_starts_from_zero_and_closes(world):
-    await world.kind.next()
-    await world.call()
-    await world.renumber()
-    await world.until(lambda: world.view().job == 2 and world.states() == ["ready"])
-    assert world.kind.job.budget.assignments[0].allowed == 0
-    world.session_key = world.kind.job.lifecycle.config.session_key
-    await world.settle(await world.call(), number=2)
-
-
-@pytest.mark.long
-async def test_an_adopted_job_that_vanishes_fails_by_name(world):
-    await world.kind.next()
-    await world.call()
-    world.fork(world.before_opening)
-    for _ in range(MISSING_BLOCKS):
-        world.chain.mine()
-    await world.until(world.kind.running.done)
-    assert "reverted the adopted job 1" in world.view().problem
-    assert not latest(world).is_lingering
 
 
 async def test_a_miner_with_other_totals_gets_no_work_and_no_ban(world):

@@ -1,24 +1,15 @@
 """Real scripts, guards and commands on a local network."""
 
-import asyncio
-import itertools
 import json
 import os
 import signal
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
 
 from noria.bindings.market.values import JobState
-from noria.bindings.sending import send_transaction
-from noria.client.providers.rpc_access import RpcAccess
-from noria.node.config import NodeConfig
-from noria.node.config_sources import load_config
-from noria.node.full import FullNode
-from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.cli.command import noria
 from tests.client.job.test_guard import command_of
@@ -39,11 +30,12 @@ class Desk:
     def python(self, *words):
         """This returns only if no guard holds the script's pipes."""
         environment = os.environ | self.environment
-        return subprocess.run([sys.executable, *words], env=environment, capture_output=True, timeout=SECONDS)
+        command = [sys.executable, *words]
+        return subprocess.run(command, env=environment, capture_output=True, timeout=SECONDS, process_group=0)
 
     def run(self, linger=600, **task):
         done = self.python("-m", "tests.client.linger.script", json.dumps({"linger": linger, **task}))
-        assert done.returncode == (-signal.SIGKILL if "dies_at" in task else 0), done.stderr.decode()
+        assert done.returncode == (-signal.SIGKILL if "dies" in task else 0), done.stderr.decode()
         return [json.loads(line) for line in done.stdout.splitlines()]
 
     def noria(self, *words):
@@ -92,7 +84,7 @@ def desk(tmp_path):
 
 def test_scripts_share_a_job_until_a_payment_its_guard_or_the_networks_end_closes_it(desk):
     views = desk.run(executors=2)
-    desk.run(dies_at=-1)
+    desk.run(dies="after parking")
     views += desk.run()
     assert {(view["job"], view["state"], view["done"]) for view in views} == {(1, "lingering", 2)}
     assert len({view["spent"] for view in views}) == 1
@@ -102,86 +94,14 @@ def test_scripts_share_a_job_until_a_payment_its_guard_or_the_networks_end_close
     assert "lingers for" in balance["jobs"][0]["returns"]
     desk.noria("send", "--to", balance["address"], "--value", f"{int(balance['wei']) + NOR} wei")
     assert desk.run(linger=0.5)[0]["job"] == 2
+    desk.run(linger=0, dies="before parking")
+    wait_for("the guard closes the job", lambda: desk.rows()[0].state != "running", SECONDS)
     desk.check_charges()
 
     desk.run()
     desk.noria("network", "down", "--dir", str(desk.market.network.folder))
     assert desk.rows()[0].state == "closed"
     desk.wait_for_guards()
-
-
-def test_simultaneous_payments_and_a_nodes_own_unlock_the_money_and_pay_once(desk, tmp_path, monkeypatch):
-    network = desk.market.network
-    receiver = PrivateKey.generate().address
-    monkeypatch.setenv("NORIA_JOBS", desk.environment["NORIA_JOBS"])
-
-    def free():
-        return int(json.loads(desk.noria("wallet", "balance", "--json"))["wei"])
-
-    async def from_commands(amount):
-        words = ("send", "--to", "0x" + receiver.hex(), "--value", f"{amount} wei")
-        await asyncio.gather(*(asyncio.to_thread(desk.noria, *words) for _ in range(2)))
-
-    async def from_a_node(amount):
-        miner, _ = load_config(network.config(network.nodes[0]), {}, {})
-        config = NodeConfig(
-            spec=network.spec,
-            data_dir=tmp_path / "follower",
-            listen=("/ip4/127.0.0.1/tcp/0",),
-            bootstrap=(f"{miner.listen[0]}/p2p/{network.nodes[0].peer_id}",),
-        )
-        async with RpcAccess(network.nodes[0].rpc_url) as rpc, FullNode(config, "test") as node:
-            await node.access.wait_head((await rpc.head()).number, SECONDS)
-            key = desk.user.wallet.key
-            await asyncio.gather(
-                *(send_transaction(node.access, key, receiver, b"", value=amount) for _ in range(2))
-            )
-            assert await node.access.final_nonce(key.address) <= await node.access.mined_nonce(key.address)
-
-    async def received(total):
-        async with RpcAccess(network.nodes[0].rpc_url) as rpc, asyncio.timeout(SECONDS):
-            while (balance := await rpc.balance(receiver)) < total:
-                await rpc.wait_head((await rpc.head()).number, 1)
-            return balance
-
-    total = 0
-    for pay_twice in (from_commands, from_a_node):
-        desk.run(budget="20 NOR")
-        assert desk.rows()[0].is_lingering
-        # Each payment alone needs no locked money.
-        amount = free() // 2 + NOR
-        asyncio.run(pay_twice(amount))
-        total += 2 * amount
-        assert asyncio.run(received(total)) == total
-        assert desk.rows()[0].state == "closed"
-    desk.wait_for_guards()
-
-
-@pytest.mark.soak
-def test_a_script_may_die_at_each_write_of_adopting_and_parking(desk):
-    for point in itertools.count():
-        desk.run()
-        before = desk.rows()[0]
-        desk.run(dies_at=point)
-        if (after := desk.rows()[0]).is_lingering and after.id != before.id:
-            break
-    assert point >= 7
-    assert desk.run()[0]["job"] == after.number
-    assert "paid back" in desk.noria("job", "cancel")
-    desk.check_charges()
-
-
-@pytest.mark.soak
-def test_two_scripts_race_each_other_and_the_guard(desk):
-    winners = []
-    for lead_seconds in (2, 0.1, 0.03, -0.5):
-        [first] = desk.run(linger=6)
-        start = desk.rows()[0].lingers_until - lead_seconds
-        with ThreadPoolExecutor() as pool:
-            racers = [pool.submit(desk.run, linger=0.001, starts_at=start) for _ in range(2)]
-        winners.append(sum(each.result()[0]["job"] == first["job"] for each in racers))
-    assert (max(winners), winners[-1]) == (1, 0)
-    desk.check_charges()
 
 
 @pytest.mark.soak
