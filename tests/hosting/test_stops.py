@@ -22,6 +22,11 @@ def test_a_stop_lasts_until_a_head_has_its_time():
     assert stop_in(head(0), STATE) is None
 
 
+def test_a_longer_stop_than_an_owner_can_order_does_not_count():
+    assert stop_in(head(400), STOPPED)
+    assert stop_in(head(300), STOPPED) is None
+
+
 def test_a_stop_holds_only_for_its_own_update_and_files():
     """A restore has another update, and a leader of release 0.4.0 keeps the salt when files change."""
     assert stop_in(head(999, b"another"), STOPPED) is None

@@ -16,6 +16,9 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import HASH_BYTES, Hash32
 from noria.work.files.manifest import Folder
 
+STOP_SECONDS_MAX: Final = 600
+_AHEAD_SECONDS_MAX: Final = STOP_SECONDS_MAX + 60
+"""A leader's clock may be set back between its choice of the time and its proposal."""
 _TAG: Final = b"noria/stop/1"
 _TIME_BYTES: Final = 8
 _SUFFIX_BYTES: Final = len(_TAG) + _TIME_BYTES + HASH_BYTES
@@ -47,12 +50,13 @@ def stop_in(head: Head, state: Folder) -> ServerStop | None:
 
     The head's own time decides, so all hosts and the owner agree whatever their clocks show. The leader
     confirms a head after each idle minute, so the stop ends at most that much later than `until`.
+    A longer stop than an owner can order does not count, because it would bind all later leaders.
     """
     if not _has_suffix(state):
         return None
     until = int.from_bytes(state.salt[-HASH_BYTES - _TIME_BYTES : -HASH_BYTES])
     content = content_id(state, head.roots.update)
-    is_in_force = head.time < until and state.salt.endswith(content)
+    is_in_force = head.time < until <= head.time + _AHEAD_SECONDS_MAX and state.salt.endswith(content)
     return ServerStop(until, content) if is_in_force else None
 
 

@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from noria.hosting.heads import Host, Number, Word
 from noria.hosting.links import Links
+from noria.hosting.stops import STOP_SECONDS_MAX
 from noria.network.config import MEBIBYTE
 from noria.services.binaries import BINARIES_MAX, Binary
 from noria.services.protocol import BATCH_BYTES_MAX, service_protocol
@@ -22,7 +23,6 @@ from noria.services.settings import Command, ServiceSettings
 OUTPUT_BYTES_MAX: Final = MEBIBYTE
 EARLIER_MAX: Final = 7
 LEADERS_MAX: Final = 32
-STOP_SECONDS_MAX: Final = 600
 RELEASE: Final = 1
 """The `stop_seconds` that end a stop. To release 0.4.0 they are a stop of one second, which replaces it."""
 
@@ -108,6 +108,8 @@ class ServiceStatus(_Message, frozen=True):
         The hash of a term, and the leaders that were replaced in the week before, if it has seen them all.
     keeps_attributes
         False for a host of release 0.4.0, whose copies have no links, times or modes.
+    oversized_at
+        The Unix time at which it has last set data aside that no copy can hold, or 0.
     """
 
     phase: Phase
@@ -129,6 +131,7 @@ class ServiceStatus(_Message, frozen=True):
     term: Annotated[bytes, Meta(max_length=32)] = b""
     former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
     keeps_attributes: bool = False
+    oversized_at: Number = 0
 
 
 class Opening(_Message, frozen=True):

@@ -38,7 +38,9 @@ class Asker(Owner):
     def __init__(self, world):
         self.world = world
         seats = world.ledger.seats
-        self.app = SimpleNamespace(lease=seats.term.lease, hosts=seats.hosts, owner=OWNER.address)
+        self.app = SimpleNamespace(
+            lease=seats.term.lease, term=seats.term, hosts=seats.hosts, owner=OWNER.address
+        )
 
     async def ask_all(self, *_):
         hosts = (self.world.host(address) for address in self.app.hosts)
@@ -116,7 +118,7 @@ class Orders(Storm):
         if not (write and write.request):
             return e.Finished(roots)
         done = self.append(roots, write)
-        kept = stop_in(SimpleNamespace(time=0, roots=roots), self.states[roots.state])
+        kept = stop_in(SimpleNamespace(time=write.time, roots=roots), self.states[roots.state])
         until = write.time + STOP_SECONDS if write.request.startswith(b"stop") else kept.until if kept else 0
         state = with_stop(state_of([], blake3(done.response)), roots.update, until)
         self.states[state.id] = state

@@ -8,13 +8,14 @@ import pytest
 
 from noria.hosting.client import hosted_app
 from noria.hosting.client.hosted_app import HostedApp, Installed, NotSaved
-from noria.hosting.client.owner import HostsFailed
+from noria.hosting.client.owner import HostsFailed, StartFailed
 from noria.hosting.client.surveys import Basis, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.heads import Certificate, Head, Roots
 from noria.hosting.hub.views import State
 from noria.hosting.messages import Status
 from noria.hosting.version import CHUNK_BYTES, Update
+from noria.primitives.errors import OperationError
 from noria.services.client import hosted_service
 from noria.services.client.hosted_service import HostedService, by_kind, close_any
 from noria.services.client.packing import with_settings
@@ -128,6 +129,14 @@ async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_h
     service._hosts.standing.return_value = Mock(running=ServiceStatus(phase, has_served=True))
     await service.deploy(packed(), Terms(), print)
     assert hosted.install.call_args.kwargs["basis"] == Basis(LEASE, 2, is_stopped=phase == "stopped")
+
+
+@pytest.mark.parametrize(("state", "words"), [(None, "stay as they were"), (VERSION, "dash is empty")])
+async def test_a_failed_start_up_keeps_the_state_only_in_an_update(hosted, state, words):
+    hosted.access.facts.epoch_seconds = 1
+    hosted.owner(APP).install.side_effect = StartFailed("log")
+    with pytest.raises(OperationError, match=words):
+        await HostedApp.install(hosted, VERSION, CHUNKS, False, Mock(), state, basis=Basis())
 
 
 async def test_silence_is_no_sandboxed_application(hosted):

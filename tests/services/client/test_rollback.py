@@ -25,6 +25,7 @@ class Hosts:
 
     def __init__(self):
         self.updates, self.folders, self.chunks, self.said = [], {}, {}, []
+        self.app = SimpleNamespace(is_frozen=False)
 
     @property
     def command(self):
@@ -39,11 +40,14 @@ class Hosts:
     async def await_serving(self, *_):
         return Failure("it has ended", is_own=True) if self.command.startswith("bad") else None
 
+    async def expelled(self, _app):
+        return []
+
     async def standing(self):
-        serves = not await self.await_serving()
+        serves = not (self.app.is_frozen or await self.await_serving())
         phase = "running" if serves else "stopped"
         return SimpleNamespace(
-            running=ServiceStatus(phase, version=self.updates[0].number, has_served=serves)
+            app=self.app, running=ServiceStatus(phase, version=self.updates[0].number, has_served=serves)
         )
 
     def service(self):
@@ -98,6 +102,14 @@ async def test_a_version_that_was_left_broken_counts_as_failed(hosts, monkeypatc
         patch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=OperationError("interrupted")))
         await hosts.deploy("bad")
     await hosts.deploy("second")
+    assert await hosts.rollback() == "first"
+
+
+async def test_a_version_has_not_failed_because_its_host_has_restarted_while_it_was_frozen(hosts):
+    await hosts.deploy("first")
+    hosts.app.is_frozen = True
+    await hosts.deploy("second")
+    hosts.app.is_frozen = False
     assert await hosts.rollback() == "first"
 
 

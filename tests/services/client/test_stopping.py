@@ -198,6 +198,22 @@ def test_a_stop_that_may_not_have_lasted_until_the_transaction_is_told(
     assert ["may lack the server's last writes" in line for line in scene.warnings] == [True] * warns
 
 
+@pytest.mark.parametrize("silent", [(), HOSTS], ids=["a renewal", "silence"])
+def test_nothing_hides_that_an_update_has_ended_the_stop_right_after_the_last_copy(scene, silent):
+    async def stop_of(_survey):
+        scene.owner.stop_of = scene.stop_of
+        scene.is_stopped = False
+
+    async def transaction():
+        await asyncio.sleep(stopping.RENEWAL_SECONDS + 1)
+        scene.silent = set(silent)
+
+    scene.owner.stop_of = stop_of
+    scene.close(transaction=transaction)
+    assert scene.is_stopped
+    assert ["may lack the server's last writes" in line for line in scene.warnings] == [True]
+
+
 def test_the_owner_hears_of_an_older_leader_before_it_gets_an_order(scene):
     scene.statuses[A] = ServiceStatus("running")
     orders_before = []

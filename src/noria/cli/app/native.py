@@ -20,6 +20,7 @@ from noria.primitives.types import Address
 from noria.services.attributes import LOSES_ATTRIBUTES
 from noria.services.client.hosts import Standing
 from noria.services.client.packing import Wishes
+from noria.services.client.set_aside import describe_oversized
 from noria.services.settings import VISITORS
 
 PANEL: Final = "Native services"
@@ -194,6 +195,8 @@ def set_aside_rows(standing: Standing) -> list[tuple[str, str]]:
             since = format_time(min(each.left_at, 1 << 36))
             save = f"`noria app backup {standing.app.name} FILE.tar --from-host {checksum_address(host)}`"
             rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
+        if each.oversized_at:
+            rows.append(("set aside", describe_oversized(host, each.oversized_at)))
     return rows
 
 

@@ -363,9 +363,12 @@ class HostedApp:
             )
         except StartFailed as log:
             show_log(str(log).encode())
-            raise OperationError(
-                "the start-up has failed on the hosts, so the version and the state stay as they were"
-            ) from None
+            outcome = (
+                f"so {self.name} is empty, and serves nothing: restore another backup, or deploy"
+                if state
+                else "so the version and the state stay as they were"
+            )
+            raise OperationError(f"the start-up has failed on the hosts, {outcome}") from None
         except HostsFailed as error:
             if len((await owner.survey()).answers) > 1:
                 raise
@@ -446,9 +449,9 @@ class HostedApp:
             )
 
     def _warn_of_lone_host(self, survey: Survey) -> None:
-        if len(survey.answers) == 1:
+        if survey.witnesses == 1:
             self.report(
-                "warning: only one host answers: if the other two had continued without it, "
+                "warning: only one host answers with data: if the other two had continued without it, "
                 "their writes are missing"
             )
 

@@ -79,7 +79,9 @@ class Owner:
         pending = filter(None, map(pending_head, answers.values()))
         updates = filter(None, (self._signed(each.head.roots.update) for each in pending))
         is_updating = any(shown is None or each.number > shown.number for each in updates)
-        return Survey(answers, faults, newest, shown, is_updating)
+        blank = {host for host, each in answers.items() if not (each.confirmed or each.pending)}
+        forgetful = len(blank.intersection(self.app.term.members)) if newest else 0
+        return Survey(answers, faults, newest, shown, is_updating, forgetful)
 
     async def stop_of(self, survey: Survey) -> ServerStop | None:
         """Return the stop of a service's server at the survey's latest head, or raise `HostsFailed`."""

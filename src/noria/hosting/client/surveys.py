@@ -26,6 +26,9 @@ class Survey:
         ago, so these prove only that such a version has existed. Decisions use `update`.
     is_updating
         Whether an answering host has signed a later update, and has not seen it confirmed.
+    forgetful
+        How many of the term's members answer without any head although one is confirmed, as after the loss
+        of a disk.
     """
 
     answers: dict[Address, Status]
@@ -33,6 +36,12 @@ class Survey:
     confirmed: Certificate | None
     shown: Update | None
     is_updating: bool = False
+    forgetful: int = 0
+
+    @property
+    def witnesses(self) -> int:
+        """How many hosts answer, and still know what they have signed."""
+        return len(self.answers) - self.forgetful
 
     @property
     def is_known(self) -> bool:
@@ -41,7 +50,7 @@ class Survey:
         Every head has at least two of the three hosts as members, so one of any two hosts has signed the
         newest. If that head is an unconfirmed update there, the silent host may have confirmed it.
         """
-        return not self.faults or (len(self.answers) > 1 and not self.is_updating)
+        return not self.faults or (self.witnesses > 1 and not self.is_updating)
 
     @property
     def update(self) -> Update | None:

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from noria.hosting.client.first_version import Say
+from noria.hosting.hub.views import App
 from noria.hosting.version import Update
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Hash32
@@ -23,10 +24,10 @@ _RANDOM_BYTES: Final = 32
 _NUMBER_BYTES: Final = 8
 
 
-def has_failed(status: ServiceStatus) -> bool:
+def has_failed(status: ServiceStatus, app: App) -> bool:
     """Return whether the running host's version has never served there, and is not just slow to start."""
-    if status.stopped_until:
-        return False  # A host that takes over during the owner's stop does not try the version.
+    if status.stopped_until or (app.is_frozen and not status.restarts):
+        return False  # A host that starts or takes over meanwhile does not try the version.
     return not status.has_served and (status.phase == "stopped" or status.restarts >= ENDS_MAX)
 
 

@@ -332,9 +332,10 @@ class HostedService:
         check: str = "",
     ) -> Serving:
         """Install a version, and `previous` again if the new one is to blame for a failure."""
-        status = (await self._hosts.standing()).running if previous else None
+        standing = await self._hosts.standing() if previous else None
+        status = standing.running if standing else None
         replaces_failure = False
-        if status and has_failed(status):
+        if standing and status and has_failed(status, standing.app):
             previous = None  # It has never served either.
             replaces_failure = status.version == basis.number
         # No head shows the stop of a leader of release 0.4.0.

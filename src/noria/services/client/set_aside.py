@@ -15,6 +15,7 @@ from noria.hosting.heads import Certificate, Head, Roots
 from noria.hosting.hub.views import App, read_tenure
 from noria.hosting.version import VERSION_BYTES_MAX, InvalidVersion, Update
 from noria.primitives.addresses import checksum_address
+from noria.primitives.times import format_time
 from noria.primitives.types import Address
 from noria.services.client.hosts import FAULTS, ServiceHosts, Standing, describe
 from noria.services.messages import Aside, GetLeft, Left
@@ -30,16 +31,23 @@ class SetAsideSaver:
         self._hosts = hosts
         self._force = force
         self._saved_at: dict[Address, int] = {}
+        self._named_at: dict[Address, int] = {}
         self._cleared: set[tuple[Address, bytes]] = set()
         """The hosts that had nothing more to set aside, with the hash of the term in which they said so."""
 
     async def save(self) -> Standing:
-        """Save what the answering miners have set aside, or raise `NotSaved`. Return their answers."""
+        """Save what the answering miners have set aside, or raise `NotSaved`. Return their answers.
+
+        It warns of data that they keep, but cannot give.
+        """
         standing = await self._hosts.standing(with_former=True)
         for host, status in standing.answers.items():
             if status.left_at not in (0, self._saved_at.get(host)):
                 await self._save_all_of(standing.app, host)
                 self._saved_at[host] = status.left_at
+            if status.oversized_at not in (0, self._named_at.get(host)):
+                self._hosted.report(f"warning: {describe_oversized(host, status.oversized_at)}")
+                self._named_at[host] = status.oversized_at
             if not status.has_data and status.phase in ("standby", "installing"):
                 self._cleared.add((host, standing.app.term.hash))
         return standing
@@ -76,6 +84,15 @@ class SetAsideSaver:
             if not self._force:
                 raise NotSaved(str(error), "With --force, the command gives up that data") from error
             self._hosted.report(f"warning: {error}")
+
+
+def describe_oversized(host: Address, moved_at: int) -> str:
+    """Say how to get data that a host has set aside at a Unix time, and that no backup can hold."""
+    return (
+        f"{checksum_address(host)} has data of {format_time(min(moved_at, 1 << 36))} that is too large for a "
+        "copy, so no backup has it. For a week, that machine's owner finds it in a folder `oversized` below "
+        "the node's folder"
+    )
 
 
 async def former_leaders(access: ChainAccess, standing: Standing) -> set[Address]:

@@ -19,7 +19,7 @@ from noria.hosting.client.lease import RIVAL_BLOCKS
 from noria.hosting.client.owner import PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed
 from noria.hosting.client.surveys import Survey
 from noria.hosting.hub.views import App, State
-from noria.hosting.stops import ServerStop
+from noria.hosting.stops import STOP_SECONDS_MAX, ServerStop
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import stop_tasks
@@ -28,7 +28,7 @@ from noria.primitives.times import format_duration, format_time
 from noria.primitives.types import Address
 from noria.services.client.hosts import ServiceHosts, Standing
 from noria.services.client.set_aside import SetAsideSaver
-from noria.services.messages import RELEASE, STOP_SECONDS_MAX
+from noria.services.messages import RELEASE
 
 RENEWAL_SECONDS: Final = 30
 CERTAIN_SECONDS: Final = STOP_SECONDS_MAX // 2 - 60
@@ -63,6 +63,8 @@ class Stopping:
         self._has_given_up = False
         self._has_warned = False
         """Whether the owner has been told that the last writes may be missing."""
+        self._has_lapsed = False
+        """Whether the hosts showed no stop after the last copy. A renewal would hide that a server ran."""
         self._ordered_at = 0.0
         """The Unix time of the last order that a leader has confirmed. It counts this machine's sleep."""
         self._flushed: tuple[Survey, ServerStop | None] | None = None
@@ -152,6 +154,7 @@ class Stopping:
         stop = None
         with suppress(HostsFailed):
             stop = await self._hosted.owner(self._app).stop_of(survey)
+            self._has_lapsed = stop is None and survey.is_known
         self._flushed = survey, stop
 
     # ------------------------------------------------------------ after the transaction
@@ -159,7 +162,7 @@ class Stopping:
     async def _warn_of_later_writes(self) -> None:
         survey = await self._hosted.owner(self._app).survey()
         self.update = survey.update or self.update
-        if not self._has_warned and not await self._has_held(survey):
+        if not self._has_warned and (self._has_lapsed or not await self._has_held(survey)):
             self._hosted.report(
                 "warning: the stop may have ended before the transaction, so the backup may lack the "
                 f"server's last writes: {self._see}"

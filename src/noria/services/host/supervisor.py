@@ -158,6 +158,7 @@ class Supervisor:
             term=self._leaders.term,
             former_leaders=self._leaders.former,
             keeps_attributes=True,
+            oversized_at=self.data.oversized_at,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:

@@ -51,6 +51,12 @@ class WorkingData:
         saved = self._store.record(LEFT)
         self._left = decode(saved, Left) if saved else None
         self._kept_at = 0.0
+        self._moved_at = max(self._oversized_times(), default=0)
+
+    @property
+    def oversized_at(self) -> int:
+        """When in the last week this host has last kept a folder that no copy can hold, or 0."""
+        return self._moved_at if self._moved_at > time.time() - KEEP_SECONDS else 0
 
     @property
     def left(self) -> Left | None:
@@ -168,6 +174,7 @@ class WorkingData:
         self._oversized.mkdir(0o700, exist_ok=True)
         target = self._oversized / str(max(int(time.time()), *(each + 1 for each in times), 0))
         self.path.rename(target)
+        self._moved_at = int(target.name)
         self._log.remark(
             f"this host's newer data cannot be copied ({error}): for a week, the miner's owner finds it"
             f" in {Path(*target.parts[-5:])} in the node's folder"
