@@ -61,7 +61,9 @@ async def _calm(user: User) -> None:
 
 def draw(dice: random.Random) -> list:
     kind = dice.choice(("detached", "detached", "detached", "native", "verified"))
-    seconds = tuple(dice.choice((1, 3, 7, 15)) for _ in range(dice.randint(1, 5)))
+    # Only long calls are still at their miners when the script leaves.
+    times = dice.choice(((1, 3, 7, 15), (12, 15, 19))) if kind == "detached" else (1, 3, 7, 15)
+    seconds = tuple(dice.choice(times) for _ in range(dice.randint(1, 5)))
     cores = tuple(dice.choice((1, 2)) for _ in range(3 if kind == "verified" else dice.randint(1, 3)))
     sweep = Sweep(
         kind,
@@ -77,7 +79,7 @@ def draw(dice: random.Random) -> list:
     for number in range(dice.choice((1, 1, 2, 2, 3))):
         if dice.random() < 0.2:
             budget = _budget(dice, sweep)
-        top_up = dice.choice((0, 0, 1, len(seconds)))
+        top_up = dice.choice((0, 1, len(seconds)))
         leaves = kind == "detached" and dice.random() < 0.5
         collects = kind == "detached" and number and dice.random() < 0.3
         steps.append(Collect(dice.random() < 0.5) if collects else Run(budget, deadline, top_up, leaves))
@@ -88,8 +90,8 @@ def draw(dice: random.Random) -> list:
         else:
             ending = dice.choice((Kill(dice.randrange(40)), Kill(dice.randrange(8)), Interrupt(), Wait()))
             steps += [Pause(round(dice.uniform(0, 10), 1)), ending]
-        if kind == "detached" and deadline == SHORT_DEADLINE and dice.random() < 0.6:
-            steps.append(Pause(dice.choice((10, 20))))
+        if kind == "detached" and deadline == SHORT_DEADLINE and dice.random() < 0.7:
+            steps.append(Pause(dice.choice((10, 20, 25))))
     return steps
 
 
