@@ -92,6 +92,9 @@ def draw(dice: random.Random) -> list:
             steps += [Pause(round(dice.uniform(0, 10), 1)), ending]
         if kind == "detached" and deadline == SHORT_DEADLINE and dice.random() < 0.7:
             steps.append(Pause(dice.choice((10, 20, 25))))
+    if kind == "detached" and dice.random() < 0.3:
+        # A user who expects only paid results returns with the budget of one call.
+        steps += [Run(1), Wait()]
     return steps
 
 
