@@ -15,6 +15,9 @@ from msgspec import Meta
 BINARIES_MAX: Final = 256
 BUILDS_MAX: Final = 64
 LINUX: Final = "Linux"
+GOES_ON: Final = (
+    "The server may therefore fail once it is paid for. It may also not need that, so this goes on"
+)
 PROCESSORS: Final = {
     3: "x86",
     21: "ppc64",
@@ -66,11 +69,19 @@ class Build(msgspec.Struct, frozen=True):
 
 
 class Binary(msgspec.Struct, frozen=True):
-    """A program or a Node add-on that a service needs. A host must be able to run one of its `builds`."""
+    """A service's program or Node add-on. A host must be able to run one of its `builds`.
+
+    It `is_optional` if the server may never load it. A host that cannot run it then causes only a warning.
+    """
 
     path: _Name
     builds: Annotated[tuple[Build, ...], Meta(min_length=1, max_length=BUILDS_MAX)]
     is_add_on: bool = False
+    is_optional: bool = False
+
+    def as_optional(self) -> Binary:
+        """Return a copy that `is_optional`."""
+        return msgspec.structs.replace(self, is_optional=True)
 
     def remedy(self, processor: str = "") -> str:
         """Say how to get a build for Linux on a processor. The examples assume x86-64 if it is unknown."""

@@ -90,6 +90,23 @@ async def test_the_owner_hears_of_each_host_that_would_lose_links(monkeypatch):
     assert [f"{B.hex()} has release 0.4.0" in line for line in said] == [True, True]
 
 
+@pytest.mark.parametrize(("unfit", "chosen"), [([A], [B, C, D]), ([A, B], [A, B, C, D])])
+async def test_an_optional_binary_excludes_members_only_if_three_remain(monkeypatch, unfit, chosen):
+    monkeypatch.setattr(consent, "read_members", returning([A, B, C, D]))
+    monkeypatch.setattr(consent, "read_offers", returning(dict.fromkeys([A, B, C, D], PRICE)))
+    settings = ServiceSettings(("npm", "start"), "3.12")
+    binaries = (Binary("a.node", (Build("Linux", "s390x"),), is_optional=True),)
+    answers = {each: Consent("a.node is for s390x" * (each in unfit)) for each in (A, B, C, D)}
+    hosts = Scripted({each: [Consent(keeps_attributes=True), answer] * 2 for each, answer in answers.items()})
+    hosts.expelled = returning([])
+    said = []
+    assert await consent.consenting(hosts, settings, (), (), said.append, (), binaries) == chosen
+    assert len(said) == (A in chosen)
+    await consent.check_seated(hosts, SimpleNamespace(hosts=[A]), settings, (), said.append, binaries)
+    assert "a.node is for s390x" in said[-1]
+    assert {question.binaries for question in hosts.asked[:4]} == {()}
+
+
 @pytest.mark.parametrize("is_older", [False, True])
 async def test_the_owner_is_told_if_a_host_cannot_judge_a_compiled_server(is_older):
     hosts = Scripted({A: [Consent(keeps_attributes=not is_older)]})

@@ -191,11 +191,6 @@ def test_one_build_of_each_add_on_must_fit():
         ({"../server": elf()}, "../server", "hosts do not get ../server"),
         ({"node_modules/web/package.json": None}, "node server.js", "needs web, .* run `npm install`"),
         (
-            {"api/package.json": {"dependencies": {"db": "1"}}},
-            "npm --prefix api start",
-            "api/package.json needs db",
-        ),
-        (
             {
                 "package.json": {
                     "scripts": {"start": "tsx a.ts"},
@@ -206,7 +201,7 @@ def test_one_build_of_each_add_on_must_fit():
             "npm install --save-prod tsx",
         ),
         ({"api/node_modules": Path("../node_modules")}, "npm start", "api/node_modules is a link"),
-        ({}, "npx serve", "npx cannot download serve"),
+        ({}, "npx web", "npx cannot download web"),
         (for_system("darwin", MACH_O), "npm start", "bin/web is for macOS.*--os=linux"),
         (
             {"node_modules/a": Path(".pnpm/a"), "node_modules/.pnpm/a/a.js": ""},
@@ -224,3 +219,69 @@ def test_what_cannot_run_is_refused(files, line, words, monkeypatch):
     write(PROJECT | files)
     with pytest.raises(CannotHost, match=words):
         pack(line)
+
+
+def bundle(start, **scripts):
+    """Return a project whose bundle tries a dependency, and does without it."""
+    return {
+        "package.json": {"dependencies": {"web": "1"}, "scripts": {"start": start, **scripts}},
+        "dist/all.js": "try {\n  require('web')\n} catch {}",
+    }
+
+
+@pytest.mark.parametrize(
+    ("files", "line", "words", "sends_modules"),
+    [
+        (
+            bundle("node dist/all.js") | {"node_modules/web/package.json": None},
+            "npm start",
+            "needs web",
+            False,
+        ),
+        (bundle("node dist/all.js") | {"node_modules/a": Path("web")}, "npm start", "is a link", False),
+        (bundle("node dist/all.js") | {"node_modules/web/web.node": MACH_O}, "npm start", "for macOS", True),
+        (
+            bundle("node server.js", prestart="tar xf all.tar") | for_system("darwin", MACH_O),
+            "npm start",
+            "",
+            True,
+        ),
+        (
+            {"node_modules/web/package.json": None},
+            "sh -c 'tar xf all.tar && node server.js'",
+            "needs web",
+            False,
+        ),
+        ({"api/package.json": {"dependencies": {"db": "1"}}}, "npm --prefix api start", "needs db", True),
+        ({}, "npx serve", "npx cannot download serve", True),
+        ({"server": MACH_O}, "sh -c 'make && ./server'", "server is for macOS", False),
+    ],
+)
+def test_what_may_run_all_the_same_gets_a_warning(files, line, words, sends_modules):
+    write(PROJECT | files)
+    packed = pack(line)
+    [warning] = [each for each in packed.lines if each.startswith("warning")]
+    assert words in warning
+    assert any(path.startswith("node_modules") for path in sent(packed)) == sends_modules
+
+
+def test_a_bundle_behind_npm_start_gets_no_warning():
+    write(PROJECT | bundle("node dist/all.js") | {"dist/all.js": "", "node_modules/web/package.json": None})
+    assert not any(line.startswith("warning") for line in pack("npm start").lines)
+    with pytest.raises(CannotHost, match="needs web"):
+        pack("npm start", node_modules=True)
+
+
+def test_packages_may_come_from_node_path():
+    write(PROJECT | {"node_modules/web/package.json": None, ".env": "NODE_PATH=vendor"})
+    packed = pack_service(Path(), Wishes(["node", "server.js"]), Path(".env"))
+    assert any(line.startswith("warning") for line in packed.lines)
+
+
+def test_only_a_compiled_file_that_must_load_binds_the_hosts():
+    write(
+        PROJECT | bundle("node dist/all.js") | {"node_modules/web/web.node": elf(), "tool": elf(), "a.js": ""}
+    )
+    lines = "node server.js", "./tool", "npm start", "sh -c './tool; sleep 9'", "node a.js"
+    found = [[each.is_optional for each in pack(line).binaries] for line in lines]
+    assert found == [[False], [False], [True], [True], []]

@@ -1,5 +1,6 @@
 """`noria app exec` runs deployed code, and says so if its owner has other code at hand."""
 
+import re
 import shlex
 from pathlib import Path
 
@@ -48,6 +49,7 @@ def check(tmp_path, monkeypatch):
         check_script(shlex.split(line), version, said.append)
         return said
 
+    check.version = version
     return check
 
 
@@ -70,8 +72,12 @@ def check(tmp_path, monkeypatch):
     ],
 )
 def test_a_changed_script_or_import_is_refused(check, line, changed):
-    with pytest.raises(BadArgument, match=f"your code in {changed} differs from the deployed"):
+    with pytest.raises(BadArgument, match=f"your code in {changed} differs from the deployed") as raised:
         check(line, changed)
+    other_way = re.search(r"(?:script as|code with) (.*)", str(raised.value))[1]
+    if other_way.startswith("/data/"):
+        other_way = re.sub(rf"(\./)?{other_way.removeprefix('/data/')}", other_way, line)
+    check_script(shlex.split(other_way), check.version, lambda _: None)
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from concurrent.futures import CancelledError
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -56,7 +57,7 @@ async def miners(monkeypatch):
 
     def make(kinds):
         made.update(zip((A, B, C, D, E), map(Miner, kinds.split()), strict=False))
-        return SimpleNamespace(ask=ask, miners=made)
+        return SimpleNamespace(ask=ask, miners=made, expelled=AsyncMock(return_value=[]))
 
     yield make
     for miner in made.values():
@@ -91,6 +92,19 @@ async def test_an_update_that_no_host_can_install_changes_nothing(miners):
     assert "01: pip cannot install" in said[0]
     with pytest.raises(NoHosts, match="nothing has changed"):
         await trials.try_on_seated(miners("fails fails silent"), APP, SETTINGS, pytest.fail)
+
+
+@pytest.mark.parametrize("kinds", ["older older fails", "fails older older", "silent fails fails"])
+async def test_an_update_goes_on_while_a_host_may_still_install(miners, kinds):
+    said = []
+    await trials.try_on_seated(miners(kinds), APP, SETTINGS, said.append)
+    assert "cannot install the packages" in said[0]
+
+
+async def test_an_expelled_host_is_not_asked(miners):
+    hosts = miners("older older fails")
+    hosts.expelled.return_value = [C]
+    await trials.try_on_seated(hosts, APP, SETTINGS, pytest.fail)
 
 
 async def test_trials_are_bounded_and_end_when_their_owners_have_gone(miners, monkeypatch):

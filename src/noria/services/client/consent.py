@@ -15,7 +15,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.types import Address
 from noria.services.attributes import LOSES_ATTRIBUTES
-from noria.services.binaries import Binary
+from noria.services.binaries import GOES_ON, Binary
 from noria.services.client.hosts import ServiceHosts
 from noria.services.messages import AskConsent, Consent
 from noria.services.settings import ServiceSettings
@@ -39,8 +39,8 @@ async def consenting(
 ) -> list[Address]:
     """Return the members that consent, among the `named` if there are any. Raise `NoHosts` below three.
 
-    They must have the programs of the commands `foreign`, and be able to run the `binaries`. The `seated`
-    need no room for another application.
+    They must have the programs of the commands `foreign`, and be able to run the `binaries`. An optional one
+    excludes members only if three remain. The `seated` need no room for another application.
     """
     members = await read_members(hosts.access)
     if members is None:
@@ -64,6 +64,11 @@ async def consenting(
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
+    unfit = await _ask_about_optional(hosts, found, settings, binaries)
+    if len(found) - len(unfit) >= SEATS:
+        found = [each for each in found if each not in unfit]
+    else:
+        _warn_of_unfit(unfit, report)
     chosen = sorted(found[:ALLOWED_MAX])
     _warn_of_older(older.intersection(chosen), binaries, report)
     return chosen
@@ -88,6 +93,8 @@ async def check_seated(
         )
     if faults:
         report(f"warning: these hosts may be unable to take over: {listed(faults)}")
+    answering = [each for each in members if each not in faults]
+    _warn_of_unfit(await _ask_about_optional(hosts, answering, settings, binaries), report)
     _warn_of_older(older, binaries, report)
 
 
@@ -101,7 +108,7 @@ async def _ask(
     """Return the miners' refusals, the faults of those that do not answer, and those of release 0.4.0."""
     questions = [AskConsent(replace(settings, command=command)) for command in foreign]
     questions = questions or [AskConsent(settings, has_command=True)]
-    questions[0] = replace(questions[0], binaries=binaries)
+    questions[0] = replace(questions[0], binaries=tuple(each for each in binaries if not each.is_optional))
     refusals: dict[Address, str] = {}
     faults: dict[Address, str] = {}
     older: set[Address] = set()
@@ -112,6 +119,23 @@ async def _ask(
         faults |= failed
         older |= {each for each, answer in answers.items() if not answer.keeps_attributes}
     return refusals, faults, older
+
+
+async def _ask_about_optional(
+    hosts: ServiceHosts, miners: Sequence[Address], settings: ServiceSettings, binaries: Binaries
+) -> dict[Address, str]:
+    """Return why miners cannot run the optional ones among `binaries`."""
+    if not (optional := tuple(each for each in binaries if each.is_optional)):
+        return {}
+    answers, _ = await hosts.ask_all(
+        miners, AskConsent(settings, has_command=True, binaries=optional), Consent
+    )
+    return {each: answer.refusal for each, answer in answers.items() if answer.refusal}
+
+
+def _warn_of_unfit(reasons: Mapping[Address, str], report: Say) -> None:
+    if reasons:
+        report(f"warning: some miners cannot run a compiled file: {listed(reasons)}\n{GOES_ON}")
 
 
 def _warn_of_older(miners: set[Address], binaries: Binaries, report: Say) -> None:

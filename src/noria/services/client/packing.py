@@ -13,6 +13,7 @@ from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Sett
 from noria.native.calls import InvalidCall, check_env
 from noria.native.client.functions import PYTHON
 from noria.services.binaries import BINARIES_MAX, Binary
+from noria.services.client.node_imports import needs_packages
 from noria.services.client.node_modules import choose_node_modules
 from noria.services.client.packages import choose_packages
 from noria.services.client.programs import Program, Programs, commands_in, gives_shell, split
@@ -66,7 +67,7 @@ class PackedService:
     check
         As in `Wishes`. The owner makes this request, so the version does not hold it.
     binaries
-        The compiled files that the hosts must be able to run.
+        The compiled files about which the hosts are asked.
     """
 
     version: Folder
@@ -94,7 +95,9 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
     own, left_out = _with_hidden_settings(folder, *read_folder(folder))
     written = [wishes.command, *(split(line) for _, line in wishes.schedules)]
     commands = [each for words in written for each in commands_in(words, own)]
-    modules = choose_node_modules(folder, own, left_out, commands, wishes.node_modules)
+    # With NODE_PATH, the packages may lie in another folder.
+    is_needed = needs_packages(wishes.command, own) and "NODE_PATH" not in variables
+    modules = choose_node_modules(folder, own, left_out, commands, wishes.node_modules, is_needed=is_needed)
     left_out = [name for name in left_out if name not in modules.folders]
     programs = Programs(own | modules.files)
     server, *scheduled = map(programs.read, written)
@@ -129,6 +132,7 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
     lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
     lines += [*about_files(own, left_out, variables), *modules.lines, *chosen.lines]
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
+    lines += [each.warning for each in (server, *scheduled) if each.warning]
     foreign = tuple(each.words for each in (server, *scheduled) if each.is_foreign)
     lines += [
         f"warning: {first} means a program of the hosts; for your own file, write ./{first}"

@@ -15,7 +15,7 @@ from typing import Final
 
 from noria.hosting.version import CannotHost
 from noria.native.client.installed import places
-from noria.services.binaries import BUILDS_MAX, ELF, LINUX, Binary, build_of
+from noria.services.binaries import BUILDS_MAX, ELF, GOES_ON, LINUX, Binary, build_of
 from noria.work.distributions import normalised
 
 PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
@@ -49,6 +49,8 @@ class Program:
         Whether the hosts themselves must have its program.
     binary
         The compiled program among the owner's files that it starts.
+    warning
+        Why a compiled program that it may start cannot run.
     """
 
     words: tuple[str, ...]
@@ -57,6 +59,7 @@ class Program:
     scripts: set[str] = field(default_factory=set)
     is_foreign: bool = False
     binary: Binary | None = None
+    warning: str = ""
 
 
 def split(line: str) -> list[str]:
@@ -129,9 +132,7 @@ class Programs:
         commands = commands_in(words, self._own)
         for command in commands:
             self._note(found, command)
-        # A shell script may choose among the builds for several machines.
-        paths = {own_path(first) for first, *_ in commands if "/" in first} & self._own.keys()
-        found.binary = linux_binary({path: self._own[path] for path in paths})
+        self._note_binary(found, commands)
         if words[:2] == ("python", "-m") and not (len(words) > 2 and self._has_module(words[2])):
             name = " ".join(words[2:3])
             raise CannotHost(
@@ -140,6 +141,20 @@ class Programs:
         if words[0] in SERVERS or words[2:3] in [(server,) for server in SERVERS]:
             self._check_target(words)
         return found
+
+    def _note_binary(self, found: Program, commands: Sequence[Sequence[str]]) -> None:
+        # A shell script of several steps may choose among builds, skip a program, or compile it anew.
+        steps = [first for first, *_ in commands[1:] if not first.startswith("-")]
+        is_certain = len(steps) <= 1
+        paths = {own_path(first) for first, *_ in commands if "/" in first} & self._own.keys()
+        try:
+            binary = linux_binary({path: self._own[path] for path in paths})
+        except CannotHost as error:
+            if is_certain:
+                raise
+            found.warning = f"warning: {error}. {GOES_ON}"
+        else:
+            found.binary = binary if is_certain or binary is None else binary.as_optional()
 
     def _plain(self, line: Sequence[str]) -> tuple[str, ...]:
         words = list(line)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ast
 import posixpath
 import re
+import shlex
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -64,10 +65,12 @@ def check_script(words: Sequence[str], version: Folder, report: Say) -> None:
 
     imported = _reached(start.imported, lambda file: project.references(file).imported)
     if changed := sorted(filter(project.differs, imported)):
-        other_way = f", or name the deployed script as /data/{path}" * is_file
+        # A module has no path to name, but code that a shell starts gets only a warning.
+        through_shell = f"run the deployed code with {shlex.join(['sh', '-c', shlex.join(words)])}"
+        other_way = f"name the deployed script as /data/{path}" if is_file else through_shell
         raise BadArgument(
             f"your code in {_listed(changed)} differs from the deployed code, which is what a service runs: "
-            f"deploy again first{other_way}"
+            f"deploy again first, or {other_way}"
         )
     used = _reached(imported | start.mentioned, project.all_references)
     if changed := sorted(filter(project.differs, used)):

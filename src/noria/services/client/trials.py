@@ -44,11 +44,15 @@ async def try_on_members(
 async def try_on_seated(hosts: ServiceHosts, app: App, settings: ServiceSettings, report: Say) -> None:
     """Let the running host install while the old server runs. Raise `NoHosts` if no host can take the update.
 
-    A host that fails gives way to one that has not, so one success is enough.
+    A host that fails gives way to one that has not, so one success is enough. So is a host that answers but
+    does not try, as one of release 0.4.0, or the silence of the running host: their outcome is not known.
     """
     trial = _OwnersTrial(hosts, settings, report)
-    await trial.run(app.hosts, lambda: not trial.done.isdisjoint(app.term.members[:1]))
-    if trial.failed and not trial.done:
+    leader = app.term.members[:1]
+    expelled = await hosts.expelled(app) if settings.packages else []
+    members = [each for each in app.hosts if each not in expelled]
+    await trial.run(members, lambda: not trial.done.isdisjoint(leader))
+    if trial.failed and not (trial.done or trial.declined or trial.unknown.keys() & leader):
         raise NoHosts(
             f"the hosts cannot install this version's packages, so nothing has changed: "
             f"{listed(trial.failed)}\n{OPTION}"
@@ -58,12 +62,16 @@ async def try_on_seated(hosts: ServiceHosts, app: App, settings: ServiceSettings
 
 
 class _OwnersTrial:
-    """Sorts miners into those that are `done`, have `failed`, or whose outcome is `unknown`, with reasons."""
+    """Sorts miners into those that are `done`, have `failed`, or whose outcome is `unknown`, with reasons.
+
+    Among the last, those that have `declined` the trial are not silent.
+    """
 
     def __init__(self, hosts: ServiceHosts, settings: ServiceSettings, report: Say) -> None:
         self.done: set[Address] = set()
         self.failed: dict[Address, str] = {}
         self.unknown: dict[Address, str] = {}
+        self.declined: set[Address] = set()
         self._hosts = hosts
         self._settings = settings
         self._report = report
@@ -91,6 +99,7 @@ class _OwnersTrial:
                 # Release 0.4.0 refuses the call as malformed.
                 if isinstance(error, RequestRefused):
                     self.unknown[miner] = f"it is busy, or has release 0.4.0 ({error})"
+                    self.declined.add(miner)
                     return
                 if time.monotonic() > heard + SILENCE_SECONDS:
                     self.unknown[miner] = describe(error)
