@@ -107,3 +107,15 @@ async def test_a_server_serves_from_its_first_answer():
     await process.tend(server)
     assert (process.port, process.has_served, process.reason) == (8000, True, "")
     await process.stop()
+
+
+async def test_a_silent_server_counts_as_running_after_a_minute():
+    server = Server(SILENT)
+    process = await started(server)
+    assert (process.is_running, process.is_slow) == (False, False)
+    process.instance.started_at -= 61
+    await process.tend(server)
+    assert (process.is_running, process.is_slow, process.port, process.has_served) == (True, True, 0, False)
+    probing = process.instance.probing
+    await process.stop()
+    await asyncio.wait([probing, *server._tasks])

@@ -98,6 +98,9 @@ class ServiceStatus(_Message, frozen=True):
         The Unix time at which this host has set newer data aside, or 0.
     awaits_answers
         False for a host of release 0.4.0, whose server is ``running`` as soon as it opens its port.
+    is_slow
+        Whether a start of this version has gone a minute without an answer. Its open port then counts as
+        ``running``, but `port` stays 0 until the answer.
     replicates_stops
         False for a host of release 0.4.0, which keeps the owner's stop only in its memory.
     stopped_until
@@ -132,6 +135,7 @@ class ServiceStatus(_Message, frozen=True):
     former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
     keeps_attributes: bool = False
     oversized_at: Number = 0
+    is_slow: bool = False
 
 
 class Opening(_Message, frozen=True):

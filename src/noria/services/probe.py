@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from noria._core import MachineFailure
+from noria.primitives.concurrency.background import loop_time
 
 Connect: TypeAlias = Callable[[], Awaitable[socket.socket]]
 Probe: TypeAlias = Callable[[Connect], Awaitable[None]]
@@ -23,6 +24,8 @@ REQUESTS: Final = (("OPTIONS", "/.noria/probe"), ("GET", "/"))
 second is for servers that leave the first unanswered, as some for WebSockets do."""
 RESPONSE_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 0.5
+WAITED_PART: Final = 10
+"""A pause also lasts the time so far divided by this, so that a server which never answers is left alone."""
 DRAIN_SECONDS: Final = 1.0
 DRAIN_BYTES_MAX: Final = 1 << 20
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] [1-5]\d\d")
@@ -31,12 +34,13 @@ _STATUS_BYTES: Final = len("HTTP/1.1 200")
 
 async def await_answer(connect: Connect) -> None:
     """Send the `REQUESTS` in turn until one gets an HTTP response, with any status. The caller cancels it."""
+    began_at = loop_time()
     for method, path in itertools.cycle(REQUESTS):
         request = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
         with suppress(OSError, MachineFailure), await connect() as link:
             if await _answers(link, request.encode()):
                 return
-        await asyncio.sleep(RETRY_SECONDS)
+        await asyncio.sleep(max(RETRY_SECONDS, (loop_time() - began_at) / WAITED_PART))
 
 
 async def _answers(link: socket.socket, request: bytes) -> bool:

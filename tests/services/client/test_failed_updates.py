@@ -24,6 +24,8 @@ APP = SimpleNamespace(is_frozen=False, term=SimpleNamespace(members=(LEADER,)))
 BROKEN = Failure("it has ended", is_own=True)
 UNHEALTHY = Failure("GET /health gets the status 500", is_own=True, answers=True)
 UNKNOWN = Failure("the running host gives no answer", is_own=False)
+SILENT = Failure("it has not answered", is_own=True, is_silent=True)
+PROMPT = {"awaits_answers": True, "has_served": True}
 NO_ANSWER = HttpError(502, "no response")
 
 
@@ -39,8 +41,8 @@ def clock(monkeypatch):
     monkeypatch.setattr(starting, "PAUSE_SECONDS", 0)
 
 
-async def outcome(replies, check="/health", awaits_answers=True):
-    hosts = Mock(standing=AsyncMock(return_value=standing(awaits_answers=awaits_answers)))
+async def outcome(replies, check="/health", awaits_answers=True, **fields):
+    hosts = Mock(standing=AsyncMock(return_value=standing(awaits_answers=awaits_answers, **fields)))
     return await await_serving(hosts, 2, AsyncMock(side_effect=replies), check, Mock())
 
 
@@ -61,7 +63,15 @@ async def test_a_check_that_does_not_reach_the_server_blames_no_version():
 async def test_the_owner_probes_only_in_the_place_of_an_older_host():
     assert await outcome([], check="") is None
     assert await outcome([NO_ANSWER, 500], check="", awaits_answers=False) is None
-    assert (await outcome([NO_ANSWER] * 90, check="", awaits_answers=False)).is_own
+    assert (await outcome([NO_ANSWER] * 90, check="", awaits_answers=False)).is_silent
+
+
+async def test_a_server_that_ignores_the_probe_is_silent_unless_it_passes_the_check():
+    assert (await outcome([], check="", is_slow=True)).is_silent
+    assert not (await outcome([], check="", is_slow=True, restarts=2)).is_silent
+    assert await outcome([], check="", is_slow=True, port=8000) is None
+    assert await outcome([200], is_slow=True) is None
+    assert not (await outcome([NO_ANSWER] * 45, is_slow=True)).is_silent
 
 
 @pytest.mark.parametrize(
@@ -86,9 +96,27 @@ async def test_the_owner_probes_only_in_the_place_of_an_older_host():
         ({"phase": "starting", "restarts": 2}, [BROKEN], None, "stays installed, so nothing serves"),
         ({"phase": "stopped", "stopped_until": 1}, [BROKEN, None], None, "previous code serves again"),
         ({"phase": "stopped"}, [UNHEALTHY], None, "stays installed, so visitors reach it"),
+        (PROMPT, [SILENT, None], None, "serves again as version 3.* --to 2` installs it again"),
     ],
 )
 async def test_the_last_words_say_what_serves(before, failures, back, words, monkeypatch):
+    with pytest.raises(OperationError, match=words):
+        await update(monkeypatch, before, failures, back, check="/health")
+
+
+@pytest.mark.parametrize(
+    ("before", "keeps_silent"),
+    [({"has_served": True}, False), (PROMPT | {"is_slow": True}, False), (PROMPT, True)],
+    ids=["an older host", "a slow predecessor", "a rollback"],
+)
+async def test_a_silent_version_that_may_only_be_slow_stays_with_a_warning(before, keeps_silent, monkeypatch):
+    monkeypatch.setattr(hosted_service.HostedService, "_warn_of_hidden", AsyncMock())
+    hosted = await update(monkeypatch, before, [SILENT], keeps_silent=keeps_silent)
+    assert hosted.install.call_count == 1
+    assert "version 2 has opened its port, but is not known to serve" in hosted.report.call_args[0][0]
+
+
+async def update(monkeypatch, before, failures, back=None, **options):
     monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
     monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))
     hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
@@ -100,5 +128,5 @@ async def test_the_last_words_say_what_serves(before, failures, back, words, mon
     service._request = AsyncMock(return_value=404)
     settings = ServiceSettings(("serve",), "3.12")
     previous, new = (hosted_service._Version(Folder([Entry(name, 0, ())]), {}, settings) for name in "ab")
-    with pytest.raises(OperationError, match=words):
-        await service._replace(previous, new, Basis(), Mock(), check="/health")
+    await service._replace(previous, new, Basis(), Mock(), **options)
+    return hosted

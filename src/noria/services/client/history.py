@@ -28,7 +28,9 @@ def has_failed(status: ServiceStatus, app: App) -> bool:
     """Return whether the running host's version has never served there, and is not just slow to start."""
     if status.stopped_until or (app.is_frozen and not status.restarts):
         return False  # A host that starts or takes over meanwhile does not try the version.
-    return not status.has_served and (status.phase == "stopped" or status.restarts >= ENDS_MAX)
+    if status.has_served or status.phase == "running":  # A server may ignore the probe.
+        return False
+    return status.phase == "stopped" or status.restarts >= ENDS_MAX
 
 
 def noting_failure(version: Folder, failed: int) -> Folder:

@@ -39,7 +39,7 @@ from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.scripts import check_script
 from noria.services.client.set_aside import SetAsideSaver, fetch_set_aside, list_set_aside, save_here
-from noria.services.client.starting import await_serving, judge_check
+from noria.services.client.starting import answers_promptly, await_serving, judge_check
 from noria.services.client.stopping import Stopping, warn_of_age
 from noria.services.client.terms import check_terms, promise
 from noria.services.client.trials import try_on_members, try_on_seated
@@ -58,7 +58,7 @@ LOSS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """A version whose server has answered."""
+    """A version whose server has answered, or of whose silence the owner is warned."""
 
     installed: Installed
     settings: ServiceSettings
@@ -180,7 +180,8 @@ class HostedService:
         assert survey.update
         present = await self._version(app, survey.update)
         await check_seated(self._hosts, app, wanted.settings, (), self._report)
-        return await self._replace(present, self._no_wider(wanted, present), Basis.of(app, survey), show_log)
+        wanted = self._no_wider(wanted, present)
+        return await self._replace(present, wanted, Basis.of(app, survey), show_log, keeps_silent=True)
 
     async def restore(
         self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
@@ -330,8 +331,13 @@ class HostedService:
         show_log: ShowLog,
         state: Folder | None = None,
         check: str = "",
+        *,
+        keeps_silent: bool = False,
     ) -> Serving:
-        """Install a version, and `previous` again if the new one is to blame for a failure."""
+        """Install a version, and `previous` again if the new one is to blame for a failure.
+
+        Silence at an open port is a failure only if `previous` answered promptly, unless it `keeps_silent`.
+        """
         standing = await self._hosts.standing() if previous else None
         status = standing.running if standing else None
         replaces_failure = False
@@ -345,6 +351,12 @@ class HostedService:
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
         installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
         failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
+        if failure and failure.is_silent and (keeps_silent or not answers_promptly(status)):
+            self._report(
+                f"warning: version {installed.version} has opened its port, but is not known to serve: "
+                f"{failure.reason:.1000}. It stays, because it may be slow: see `noria app logs {self.name}`"
+            )
+            failure = None
         if failure is None:
             hidden = []
             try:
@@ -371,6 +383,11 @@ class HostedService:
         self._report(f"{reason}; returning to the previous code")
         failed = Basis(installed.app.lease, installed.version)
         outcome = await self._return_to(self._no_wider(previous, new), failed, check, show_log)
+        if failure.is_silent:
+            outcome += (
+                f". If version {installed.version} only starts slowly, "
+                f"`noria app rollback {self.name} --to {installed.version}` installs it again and keeps it"
+            )
         raise OperationError(f"{reason}. {outcome}")
 
     async def _return_to(self, previous: _Version, failed: Basis, check: str, show_log: ShowLog) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 from noria.hosting.client.first_version import Say
@@ -14,6 +14,7 @@ from noria.hosting.http_messages import HttpError
 from noria.primitives.errors import Error
 from noria.primitives.times import format_duration
 from noria.services.client.hosts import ServiceHosts, Standing
+from noria.services.messages import ServiceStatus
 from noria.services.probe import REQUESTS
 
 Request: TypeAlias = Callable[[str, str], Awaitable[int]]
@@ -47,11 +48,14 @@ class Failure:
         Whether the version is to blame, so that an earlier one may work.
     answers
         Whether its server answers, and only fails the check.
+    is_silent
+        Whether its port is open but gives no answer. The server may be broken, slow, or deaf to the probe.
     """
 
     reason: str
     is_own: bool
     answers: bool = False
+    is_silent: bool = False
 
     def describe(self, number: int) -> str:
         """Say what is known of version `number`."""
@@ -78,7 +82,8 @@ def judge(standing: Standing, number: int) -> Wait | None:
         return Wait("waiting for the running host", TAKEOVER_SECONDS, Failure(problem, False))
     if status.version > number:
         return Wait("replaced", 0, Failure(f"another command has installed version {status.version}", False))
-    if status.phase == "running":
+    is_silent = status.phase == "running" and status.is_slow and not status.port
+    if status.phase == "running" and not is_silent:
         return None
     if status.restarts >= ENDS_MAX:
         return Wait("ended", 0, Failure(problem, True))
@@ -86,13 +91,18 @@ def judge(standing: Standing, number: int) -> Wait | None:
         return Wait("installing", INSTALL_SECONDS, Failure(problem, True))
     if status.phase == "paused":
         return Wait("paused", STOPPED_SECONDS, Failure(problem, False))
-    if status.phase == "starting":
+    if status.phase == "starting" or is_silent:
         reason = f"it has not answered in {format_duration(START_SECONDS)} ({problem})"
-        return Wait("starting", START_SECONDS, Failure(reason, True))
+        return Wait("starting", START_SECONDS, Failure(reason, True, is_silent=is_silent))
     others = (each for each in standing.answers.values() if each.is_ready or each.phase == "installing")
     if not status.is_ready and any(others):
         return Wait("waiting for another host", TAKEOVER_SECONDS, Failure(problem, True))
     return Wait("stopped", STOPPED_SECONDS, Failure(problem, True))
+
+
+def answers_promptly(status: ServiceStatus | None) -> bool:
+    """Return whether the running version has shown that this service answers soon after a start."""
+    return status is not None and status.awaits_answers and status.has_served and not status.is_slow
 
 
 async def judge_check(request: Request, path: str) -> Wait | None:
@@ -118,7 +128,7 @@ async def _judge_answer(request: Request) -> Wait | None:
             wait = _unanswered(f"{method} {path}", error)
         else:
             return None
-    return wait
+    return replace(wait, failure=replace(wait.failure, is_silent=True))
 
 
 def _unanswered(request: str, error: HttpError) -> Wait:
@@ -142,7 +152,7 @@ async def await_serving(
             standing = await hosts.standing()
             status = standing.running
             wait = judge(standing, number)
-            if wait is None and check:
+            if check and (wait is None or wait.failure.is_silent):
                 wait = await judge_check(request, check)
             elif wait is None and status and not status.awaits_answers:
                 wait = await _judge_answer(request)

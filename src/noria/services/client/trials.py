@@ -47,9 +47,11 @@ async def try_on_seated(hosts: ServiceHosts, app: App, settings: ServiceSettings
     A host that fails gives way to one that has not, so one success is enough. So is a host that answers but
     does not try, as one of release 0.4.0, or the silence of the running host: their outcome is not known.
     """
+    if not settings.packages:
+        return
     trial = _OwnersTrial(hosts, settings, report)
     leader = app.term.members[:1]
-    expelled = await hosts.expelled(app) if settings.packages else []
+    expelled = await hosts.expelled(app)
     members = [each for each in app.hosts if each not in expelled]
     await trial.run(members, lambda: not trial.done.isdisjoint(leader))
     if trial.failed and not (trial.done or trial.declined or trial.unknown.keys() & leader):

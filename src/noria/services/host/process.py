@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -18,6 +18,8 @@ from noria.services.jail.server import Process
 from noria.services.probe import Probe
 from noria.services.settings import ServiceSettings
 
+SLOW_SECONDS: Final = 60.0
+"""After this time, an open port counts as running: an owner of release 0.4.0 waits only three minutes."""
 KILLED: Final = -9
 STARTING: Final = "the server is starting"
 
@@ -29,6 +31,7 @@ class Instance:
     run: Run
     process: Process
     ended: asyncio.Task[int]
+    started_at: float = field(default_factory=loop_time)
     port: int = 0
     ports: list[int] | None = None
     probing: asyncio.Future[None] | None = None
@@ -47,6 +50,7 @@ class ServerProcess:
         self.restarts = 0
         self.exit_code: int | None = None
         self.has_served = False
+        self.is_slow = False
         self._settings = settings
         self._probe = probe
         self._log = log
@@ -56,6 +60,11 @@ class ServerProcess:
     def port(self) -> int:
         """The port of a server that runs and has answered, or 0."""
         return self.open_port if self.instance and self.instance.has_answered else 0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the server has answered, or has an open port and `is_slow`."""
+        return bool(self.open_port if self.is_slow else self.port)
 
     @property
     def open_port(self) -> int:
@@ -132,6 +141,7 @@ class ServerProcess:
                 instance.probing = asyncio.ensure_future(self._probe(connect))
             if not instance.probing.done():
                 self.reason = f"the server listens on port {instance.port}, but has given no HTTP answer"
+                self.is_slow |= loop_time() > instance.started_at + SLOW_SECONDS
                 return
             instance.probing.result()
         instance.has_answered = self.has_served = True

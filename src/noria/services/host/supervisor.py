@@ -152,6 +152,7 @@ class Supervisor:
             skipped=self.copier.skipped if self.seat.leads else (),
             left_at=left.time if left else 0,
             awaits_answers=True,
+            is_slow=bool(server and server.is_slow),
             replicates_stops=True,
             stopped_until=self.copier.halt.until,
             has_data=self.data.origin is not None,
@@ -192,10 +193,11 @@ class Supervisor:
         if not leads:
             return "standby", problem
         server = readiness.program.server if readiness.program else None
-        if server and server.port:
+        if server and server.is_running:
             if holds:
                 return "paused", holds[0].reason
-            return "running", self.copier.problem and f"the last copy has failed: {self.copier.problem}"
+            copying = self.copier.problem and f"the last copy has failed: {self.copier.problem}"
+            return "running", copying or ("" if server.port else server.reason)
         if problem or (server and server.is_failing):
             return "stopped", problem or (server.reason if server else "")
         return "starting", holds[0].reason if holds else server.reason if server else ""
