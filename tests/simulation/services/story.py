@@ -81,7 +81,9 @@ async def _insist(stage: Stage, command) -> None:
 def _is_excused(stage: Stage, *, needs_server: bool = True) -> bool:
     """Return whether the protocol lets the hosts stand still, or the owner's money the server."""
     group = stage.group
-    is_spent = stage.accounts.used_share(group.app.lease) > 1 - OVERSHOOT_SHARE
+    # A seat's bucket outlasts a restore.
+    leases = {jail.lease for jail in group.jails}
+    is_spent = sum(map(stage.accounts.used_share, leases)) > 1 - OVERSHOOT_SHARE
     # `deploy` installs nothing that a seated host would refuse to run.
     is_refused = stage.may_be_down and group.loss is not None and group.loss.how == "unwilling"
     return group.is_stranded or (needs_server and (group.app.is_frozen or is_spent or is_refused))
