@@ -145,6 +145,9 @@ async def check_guards(desk: Desk) -> None:
         # A script that could not close its job says so, and leaves it to the next one.
         is_given_up = last.has_shut_down and not last.runner.lifecycle.is_parked
         is_excused = last.program.process in desk.unguarded or (is_given_up and desk.faults)
+        # A guard believes a closed row. If a reorganisation reverts the ending, the next job repeats it.
+        row = next(each for each in desk.rows() if each.id == last.runner.row)
+        is_excused = is_excused or (row.state == "closed" and _has_reorganised(desk))
         desk.world.require(job.state not in ACTIVE_STATES or is_excused, "a guard closes its job", job.number)
 
 

@@ -17,6 +17,7 @@ from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.laptop import WALLET
 from tests.simulation.jobs.steps import Congest, Cut, Kill, Pause, Reorganise, Stall, Wait
 from tests.simulation.kernel.client import simulate
+from tests.simulation.kernel.trace import TRACE
 from tests.simulation.lingering.desk import COST, Market
 from tests.simulation.lingering.scenario import play
 from tests.simulation.lingering.steps import Cancel, KillGuard, Pay, Reboot, Script
@@ -219,6 +220,29 @@ async def an_adopted_job_that_vanishes_fails_by_name(world):
     assert desk.turns[1].view.state != "lingering"
 
 
+async def a_job_whose_ending_is_reverted_for_good_is_closed_again(world):
+    async def revert_the_ending(desk):
+        assert desk.rows()[0].state == "closed"
+        # The transaction returns to the mempool, but its number then names the stranger's job.
+        await Reorganise(6, renumbers=True).play(desk)
+
+    steps = [Market(1), Script(), Pause(1.5), Kill(), Cancel(), Wait(), Look(revert_the_ending), Pause(5)]
+    desk = await play(world, [*steps, job_is(2, JobState.OPEN)])
+    assert desk.rows()[0].number == 2
+
+
+async def cancel_does_not_take_another_job_for_its_own(world):
+    async def renumber_before_the_closing(desk):
+        process = desk.running.process
+        process.before_step(0, lambda: process.stall(5), "transaction")
+        await Pause(0.5).play(desk)
+        await Reorganise(6, renumbers=True).play(desk)
+
+    steps = [Market(1), Script(), Pause(1.5), Kill(), Cancel(), Look(renumber_before_the_closing), Wait()]
+    await play(world, steps)
+    assert any("a reorganisation has renumbered job 1" in line for line in TRACE.lines)
+
+
 @pytest.mark.parametrize(
     "story",
     [
@@ -233,6 +257,8 @@ async def an_adopted_job_that_vanishes_fails_by_name(world):
         a_reorganised_job_is_left_to_its_guard,
         an_adopted_job_that_is_renumbered_starts_from_zero_and_closes,
         an_adopted_job_that_vanishes_fails_by_name,
+        a_job_whose_ending_is_reverted_for_good_is_closed_again,
+        cancel_does_not_take_another_job_for_its_own,
     ],
 )
 def test_that(story):

@@ -8,13 +8,16 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccessError
+from noria.bindings.market.values import Job
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.wallet import Wallet
 from noria.client.wallet_jobs import find_jobs
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import DETACHED, JobJournal, JournalError
-from noria.market.requester.lifecycle.ending import end_job, end_stored_job
+from noria.market.requester.journal import DETACHED, JobJournal, JournalError, StoredJob
+from noria.market.requester.lifecycle.ending import ACTIVE_STATES, end_job, end_stored_job
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Hash32
 
 JOBS_MAX: Final = 16
 """Maximum number of jobs per pass. The least recently updated go first, so that none starves."""
@@ -108,7 +111,8 @@ async def close_orphaned_jobs(
 async def refund_unknown_jobs(access: RequesterAccess, wallet: Wallet, journal: JobJournal) -> None:
     """End the wallet's unknown and detached jobs, if any account could: they are over or past a deadline.
 
-    Any other such job may be running on another machine, and only its user can tell.
+    Any other such job may be running on another machine, and only its user can tell. Also end the jobs that
+    a reorganisation has reopened.
 
     Raises
     ------
@@ -118,9 +122,10 @@ async def refund_unknown_jobs(access: RequesterAccess, wallet: Wallet, journal: 
     chain = JobContract(access, TransactionSender(access, wallet.key))
     # The contract lets the requester close at any time, so the node's word alone must not end a deadline.
     now = min((await access.head()).timestamp, time.time())
+    unfinished = (await find_jobs(access, wallet.address, ended=0)).jobs
     over = [
         found.job
-        for found in (await find_jobs(access, wallet.address, ended=0)).jobs
+        for found in unfinished
         if (0 < found.job.deadline <= now or (found.refund_block or found.block + 1) <= found.block)
         and ((row := journal.find(found.job.number, access.genesis_root)) is None or row.state == DETACHED)
     ]
@@ -131,3 +136,26 @@ async def refund_unknown_jobs(access: RequesterAccess, wallet: Wallet, journal: 
             # The contract refuses a refund that is not due, or that a miner has sent already.
             with suppress(CallReverted, TransactionReverted):
                 await chain.refund(job.number)
+    for stored, job in _reopened(journal, access.genesis_root, [found.job for found in unfinished]):
+        # If this process ends first, the next pass finds the row.
+        journal.set_state(stored.id, "closing", job.number)
+        await end_job(access, chain, job)
+
+
+def _reopened(journal: JobJournal, chain: Hash32, jobs: list[Job]) -> list[tuple[StoredJob, Job]]:
+    """Return the open jobs whose rows are closed, because a reorganisation has reverted their ending."""
+    doubtful = {}
+    for job in jobs:
+        row = journal.find(job.number, chain)
+        is_known = row is not None and row.state != "closed" and _key_of(row) == job.session_key
+        if job.state in ACTIVE_STATES and not is_known:
+            doubtful[job.session_key] = job
+    if not doubtful:
+        return []
+    # Only a job's latest row counts, because an adoption closes the earlier one.
+    latest = {_key_of(row): row for row in reversed(journal.jobs(chain=chain))}
+    return [(row, doubtful[key]) for key, row in latest.items() if key in doubtful and row.state == "closed"]
+
+
+def _key_of(stored: StoredJob) -> Address:
+    return PrivateKey(stored.session_key).address

@@ -58,11 +58,11 @@ async def end_job(access: AccountAccess, chain: JobContract, job: Job) -> tuple[
             await (chain.refund if is_late else chain.close)(number)
         except (CallReverted, TransactionReverted):
             # A new block may have included the earlier transaction again.
-            job = await read_job(access, number) or job
+            job = await _read_again(access, job)
             if job.state in ACTIVE_STATES:
                 raise
         else:
-            job = await read_job(access, number) or job
+            job = await _read_again(access, job)
     if job.state is JobState.CLOSING:
         rules = await read_rules(access)
         head = await access.head()
@@ -73,12 +73,20 @@ async def end_job(access: AccountAccess, chain: JobContract, job: Job) -> tuple[
             await chain.refund(number)
         except (CallReverted, TransactionReverted):
             # A miner may have been faster.
-            if (await read_job(access, number) or job).state is not JobState.ENDED:
+            if (await _read_again(access, job)).state is not JobState.ENDED:
                 raise
-        job = await read_job(access, number) or job
+        job = await _read_again(access, job)
     if job.state is not JobState.ENDED:
         return "closing", CLOSE_REVERTED, number
     return "closed", "it is over, and the rest is paid back", number
+
+
+async def _read_again(access: AccountAccess, job: Job) -> Job:
+    """Return a job's present state, or raise `ChainAccessError` if its number now names another job."""
+    found = await read_job(access, job.number) or job
+    if found.session_key != job.session_key:
+        raise ChainAccessError(f"a reorganisation has renumbered job {job.number}: run the command again")
+    return found
 
 
 async def _is_past(access: AccountAccess, stored: StoredJob) -> bool:
