@@ -155,7 +155,7 @@ async def test_a_full_disk_sends_no_order_voucher_or_acknowledgement(group, mome
     group.final_block = 0
     await group.start(1)
     async with group.client([0]) as client:
-        DyingDatabase(client.book, moment, lambda: None)
+        DyingDatabase(client.book, moment)
         if voucher:
             await client.is_kept_by("not final")
             group.finish()

@@ -75,17 +75,15 @@ class Cable:
 class DyingDatabase:
     """Fails for good at a moment. Each write has two: just before it, and just after it."""
 
-    def __init__(self, book, moment, on_death):
+    def __init__(self, book, moment):
         self._book = book
         self._database = book._database
         self._left = moment
-        self._on_death = on_death
         book._database = self
 
     def _pass(self, moments):
         self._left -= moments
         if self._left < 0:
-            self._on_death()
             raise self._book._failure(sqlite3.OperationalError("database or disk is full"))
 
     @contextmanager
