@@ -160,6 +160,9 @@ class ChainView(NodeAccess):
 
     async def send(self, raw: bytes) -> bytes:
         self._process.step("transaction")
+        if self._process.stalled_until:
+            # A stall holds up only later callbacks, and this one would send.
+            await asyncio.sleep(0)
         if self._is_cut():
             raise self._unreachable() if self._is_remote else ChainAccessError("this node has no peers")
         self._model.sent[keccak256(raw)] = raw

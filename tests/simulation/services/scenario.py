@@ -75,8 +75,11 @@ class Storm:
         holds = [f.Stall("laptop", seconds), dice.choice(self._other_faults)()]
         if kind == "transaction":
             holds += [f.Congest(seconds)] * 2
-        faults = dice.choice(self._host_faults)(), dice.choice(holds)
-        return [*steps, *(f.Before("laptop", kind, skipped, fault) for fault in faults), command]
+        failure, hold = dice.choice(self._host_faults)(), dice.choice(holds)
+        if dice.random() < 0.3:
+            # Of all failures, a restart has its effects soonest.
+            failure = f.Restart(self._host(), 0)
+        return [*steps, *(f.Before("laptop", kind, skipped, each) for each in (failure, hold)), command]
 
     def _split(self) -> list:
         """One host falls behind while the owner changes the service. Then only that one answers."""
