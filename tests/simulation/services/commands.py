@@ -9,7 +9,7 @@ from noria.cli.app import deploy, escrow, status
 from noria.cli.app.exec import exec_command
 from noria.cli.app.native import NativeOptions
 from noria.hosting.hub.views import State
-from noria.hosting.version import FILES
+from noria.hosting.version import FILES, PROGRAM
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import NOR
@@ -72,18 +72,26 @@ class Deploy(Command):
     async def run(self, stage: Stage) -> Said:
         history = stage.history
         code = stage.next_name(BROKEN if self.is_broken else "code")
-        Path("app.py").write_text(repr(code))
+        program = "app.py" if stage.is_native else "app.wasm"
+        Path(program).write_text(repr(code))
         head = stage.group.newest_head() if _is_open(stage) else None
         # Without a version, there are no visitors to keep, and the default holds.
         history.allow(self.visitors or ("owner" if head and head.roots.update else "members"))
         previous = history.code
-        service = NativeOptions(native=True, visitors=self.visitors, cores=8)
-        said = await _install(stage, deploy.deploy, target=["app.py"], service=service, offer=_offer(stage))
+        service = (
+            NativeOptions(native=True, visitors=self.visitors, cores=8)
+            if stage.is_native
+            else NativeOptions()
+        )
+        said = await _install(stage, deploy.deploy, target=[program], service=service, offer=_offer(stage))
         if said.exit_code == 0:
-            is_as_asked = not self.is_broken and self.visitors in (None, said.fields["visitors"])
+            is_as_asked = not self.is_broken and self.visitors in (
+                None,
+                said.fields.get("visitors", self.visitors),
+            )
             stage.world.require(is_as_asked, "the version serves that a command has named", said.fields)
             history.expect_code(code)
-        elif said.has("the previous code serves again"):
+        elif said.has("the previous code serves again") or said.has("stay as they were"):
             history.expect_code(previous)
         elif said.has("nothing has changed"):
             history.refused.add(code)
@@ -97,7 +105,7 @@ class Rollback(Command):
     def applies(self, stage: Stage) -> bool:
         """Wait until two versions have served in this lease."""
         answers = stage.history.answers
-        return _is_open(stage) and len({e.code for e in answers if e.jail.lease == stage.group.app.lease}) > 1
+        return _is_open(stage) and len({e.code for e in answers if e.lease == stage.group.app.lease}) > 1
 
     async def run(self, stage: Stage) -> Said:
         said = await _install(stage, deploy.rollback)
@@ -110,6 +118,9 @@ class Rollback(Command):
 @dataclass(frozen=True)
 class Exec(Command):
     """Adds a row."""
+
+    def applies(self, stage: Stage) -> bool:
+        return _is_open(stage) and stage.is_native
 
     async def run(self, stage: Stage) -> Said:
         row = stage.next_name("exec")
@@ -150,15 +161,17 @@ class Restore(Command):
     async def run(self, stage: Stage) -> Said:
         file = stage.laptop.last_backup
         old = stage.group.app
-        if not _is_open(stage):
+        program = f"version/{FILES}app.py" if stage.is_native else f"version/{PROGRAM}"
+        code = _read(file, program).decode().strip("'")
+        if stage.is_native and not _is_open(stage):
             stage.history.allow(json.loads(_read(file, f"version/{SERVICE}"))["visitors"])
         said = await _install(stage, deploy.restore, file=file, force=self.force, offer=_offer(stage))
         _check_ending(stage, old, said)
         if said.exit_code == 0:
             stage.history.confirm(stage.group.app.lease, rows_in(file))
-            stage.history.expect_code(_read(file, f"version/{FILES}app.py").decode().strip("'"))
+            stage.history.expect_code(code)
         elif not said.has("nothing has changed"):
-            stage.may_be_down |= said.has_sent or BROKEN in str(_read(file, f"version/{FILES}app.py"))
+            stage.may_be_down |= said.has_sent or BROKEN in code
         return said
 
 
@@ -217,7 +230,8 @@ async def _install(stage: Stage, command, **options) -> Said:
     stage.history.expect_code(None)
     said = await stage.laptop.run(command, **options)
     if said.exit_code == 0:
-        stage.history.limit(said.fields["visitors"])
+        if stage.is_native:
+            stage.history.limit(said.fields["visitors"])
         stage.may_be_down = False
     elif not was_open:
         stage.may_be_down = True
@@ -231,19 +245,21 @@ def _check_ending(stage: Stage, old, said: Said) -> None:
     if old.state == State.OPEN and stage.history.saved(old.lease):
         stage.ending = old.lease, said
     if said.exit_code == 0 and stage.ending:
-        lease, first = stage.ending
-        saved = stage.history.saved(lease, _vouched_hosts(stage, first))
-        lost = saved.difference(*map(rows_in, stage.laptop.backups()))
+        lost = _vouched_rows(stage, *stage.ending).difference(*map(rows_in, stage.laptop.backups()))
         stage.world.require(not lost, EVERY_ROW_SAVED, sorted(lost))
 
 
-def _vouched_hosts(stage: Stage, said: Said) -> list[int]:
-    """Return the hosts whose rows a command has not said may be missing."""
+def _vouched_rows(stage: Stage, lease: bytes, said: Said) -> set[str]:
+    """Return the saved rows of a lease, without those that a command has said may be missing."""
     warnings = [line for line in said.warnings if not any(words in line for words in OTHER_WARNINGS)]
     if said.has("lacks later writes") or not all(ABSENT_HOST in line for line in warnings):
-        return []
+        return set()
+    if not stage.is_native and lease != stage.group.app.lease:
+        # A sandboxed application has no stop, and its hosts forget the last moments before a restore.
+        return stage.history.confirmed(lease, said.began)
     addresses = map(checksum_address, stage.group.addresses)
-    return [number for number, address in enumerate(addresses) if address not in "".join(warnings)]
+    absent = [number for number, address in enumerate(addresses) if address in "".join(warnings)]
+    return stage.history.saved(lease, absent)
 
 
 def rows_in(backup: Path) -> set[str]:

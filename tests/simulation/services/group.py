@@ -31,6 +31,7 @@ from tests.simulation.kernel.processes import Computer, Process
 from tests.simulation.kernel.trace import now, say
 from tests.simulation.kernel.world import World
 from tests.simulation.services.jail import IDLE_CORES, START_SECONDS, Jail
+from tests.simulation.services.sandbox import Sandbox
 
 NAME = "notes"
 MEMBER = STRANGER
@@ -235,7 +236,7 @@ class Group:
             links,
             service_links(links),
             ChainView(chain, transport, is_final=True),
-            None,
+            Sandbox(),
             OwnMachine(settings, View((), (), ()), None, serves, reserve, await_answer),
             limit=16,
             start_jail=partial(self._start_jail, number),

@@ -6,20 +6,25 @@ from dataclasses import dataclass
 
 from noria.services.settings import VISITORS
 from tests.simulation.kernel.trace import now, say
-from tests.simulation.services.group import ROLES, Group
+from tests.simulation.services.group import Group
 from tests.simulation.services.jail import Jail
 
 
 @dataclass(frozen=True)
 class Answer:
-    """A server has saved `row`, and has shown its code and all its `rows`."""
+    """A server has saved `row`, and has shown its code and all its `rows`. The sandbox has no `jail`."""
 
     row: str
-    jail: Jail
+    lease: bytes
+    jail: Jail | None
     code: str
     rows: frozenset[str]
     began: float
     ended: float
+
+    @property
+    def host(self) -> int | None:
+        return self.jail and self.jail.host
 
 
 class History:
@@ -53,16 +58,16 @@ class History:
     def confirmed(self, lease: bytes, before: float) -> set[str]:
         return {row for row, since in self._confirmed[lease].items() if since < before}
 
-    def saved(self, lease: bytes, hosts: Container[int] = range(len(ROLES))) -> set[str]:
-        """Return the rows that visitors have seen these hosts save."""
-        return {each.row for each in self.answers if each.jail.lease == lease and each.jail.host in hosts}
+    def saved(self, lease: bytes, without_hosts: Container[int] = ()) -> set[str]:
+        """Return the rows that visitors have seen saved."""
+        return {each.row for each in self.answers if each.lease == lease and each.host not in without_hosts}
 
     def saved_by_leader(self, before: float) -> frozenset[str]:
         """Return the rows that the present leader has shown since it took over."""
         group = self._group
         leader = group.app.lease, group.number_of("leader")
         shown = [each for each in self.answers if group.led_since < each.began and each.ended < before]
-        return next((e.rows for e in reversed(shown) if (e.jail.lease, e.jail.host) == leader), frozenset())
+        return next((e.rows for e in reversed(shown) if (e.lease, e.host) == leader), frozenset())
 
     def expect_code(self, code: str | None) -> None:
         self.code = code
@@ -84,20 +89,27 @@ class History:
             self._require_allowed(visitors)
 
     def note(self, answer: Answer) -> None:
+        if answer.jail:
+            self._check_server(answer)
+        else:
+            # The hosts of the sandbox answer only after they have confirmed a write.
+            self.confirm(answer.lease, answer.rows)
+        lost = self.confirmed(answer.lease, answer.began) - answer.rows
+        self._require(not lost, "a confirmed row is never lost", sorted(lost))
+        is_expected = self.code in (None, answer.code) or answer.began < self._code_since
+        self._require(is_expected, "the version serves that a command has named", answer.code)
+        self._require(answer.code not in self.refused, '"nothing has changed" is true', answer.code)
+        self.answers.append(answer)
+
+    def _check_server(self, answer: Answer) -> None:
         jail = answer.jail
         if not self.answers or self.answers[-1].jail is not jail:
             say(f"host{jail.host} answers from jail {jail.number} with {len(answer.rows)} rows")
         later = [e for e in self.answers if e.jail.number > jail.number and e.ended < answer.began]
         self._require(not later, "no server answers after a later one", f"jail {jail.number}")
-        lost = self.confirmed(jail.lease, answer.began) - answer.rows
-        self._require(not lost, "a confirmed row is never lost", sorted(lost))
         if (jail.lease, jail.host) == (self._group.app.lease, self._group.number_of("leader")):
             lost = self.saved_by_leader(answer.began) - answer.rows
             self._require(not lost, "only a takeover loses saved rows", sorted(lost))
-        is_expected = self.code in (None, answer.code) or answer.began < self._code_since
-        self._require(is_expected, "the version serves that a command has named", answer.code)
-        self._require(answer.code not in self.refused, '"nothing has changed" is true', answer.code)
-        self.answers.append(answer)
 
     def _require_allowed(self, visitors: str) -> None:
         is_allowed = VISITORS.index(visitors) <= VISITORS.index(self.visitors)

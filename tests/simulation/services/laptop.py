@@ -9,13 +9,14 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import msgspec
 import typer
 
 from noria.cli.shared.keys import KeyOptions
 from noria.client.providers import network_access
-from noria.hosting.client import visiting
+from noria.hosting.client import hosted_app, visiting
 from noria.native.client import installed
 from noria.primitives.errors import Error
 from tests.hosting.chain import OWNER
@@ -94,6 +95,7 @@ class Laptop:
         sys.stderr = _Screen(self._show)
         network_access.open_access = self._open_access
         visiting.requester_transport = self._open_transport
+        hosted_app.try_start = AsyncMock()
         # Listing the installed packages would take longer than the rest of a story.
         metadata.distributions = lambda: []
         installed._read_folder = lambda *_: ()

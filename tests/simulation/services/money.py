@@ -68,7 +68,9 @@ class Accounts:
         is_refunded = not escrow and not Counter(self.refunds) - Counter(refunds)
         self._require(is_refunded, "close refunds the rest", (escrow, self.refunds, refunds))
         days = (self._chain.now() - EPOCH) / DAY
-        earned = days * daily_rent(PRICE), sum(jail.used_seconds for jail in self._group.jails) * SECOND_PRICE
+        used = sum(jail.used_seconds for jail in self._group.jails) * SECOND_PRICE
+        # Each host of the sandbox charges for runs and bytes, so the contract's limit is the bound.
+        earned = days * daily_rent(PRICE), used if self._group.jails else (1 + days) * USE
         self._require(
             rent <= earned[0] and use <= earned[1] + 1, "hosts get only what they have earned", (rent, use)
         )

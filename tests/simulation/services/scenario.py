@@ -6,9 +6,10 @@ from collections.abc import Callable
 from tests.simulation.kernel.storms import Scenario
 from tests.simulation.services import commands as c
 from tests.simulation.services import faults as f
-from tests.simulation.services.story import play
+from tests.simulation.services.story import InSandbox, play
 from tests.simulation.services.variants import VARIANTS
 
+SANDBOX_SHARE = 0.1
 SECONDS = 1, 4, 12, 25
 """Around the 10 s after which hosts drop a member, and after which a command takes a host for silent."""
 HOSTS = "leader", "leader", "leader", "second", "third"
@@ -44,7 +45,8 @@ class Storm:
     def story(self) -> list:
         [shape] = self._dice.choices((self._mixture, self._race, self._split), weights=(5, 4, 1))
         # Visitors first write something that has no copy.
-        return [f.Pause(3), *shape()]
+        steps = [f.Pause(3), *shape()]
+        return [InSandbox(), *steps] if self._dice.random() < SANDBOX_SHARE else steps
 
     # ------------------------------------------------------------ shapes
 

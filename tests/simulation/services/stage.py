@@ -18,6 +18,8 @@ class Stage:
 
     Attributes
     ----------
+    is_native
+        Whether it is a native service, and not a sandboxed application.
     is_calm
         Whether no fault has struck yet, so that no command has a reason to fail or to warn.
     may_be_down
@@ -34,6 +36,7 @@ class Stage:
     history: History
     visitors: Visitors
     accounts: Accounts
+    is_native: bool
     is_calm: bool = True
     may_be_down: bool = False
     ending: tuple[bytes, Said] | None = None

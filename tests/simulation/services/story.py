@@ -1,6 +1,7 @@
 """Plays a story: the first deployment, the steps, and an end in calm weather that checks the rest."""
 
 import asyncio
+from dataclasses import dataclass
 
 from noria.hosting.hub.views import State
 from tests.hosting.chain import OWNER
@@ -22,20 +23,25 @@ ANSWERS_AGAIN = "a service with two healthy hosts answers again"
 OBEYS_AGAIN = "a service with two healthy hosts obeys its owner again"
 
 
+@dataclass(frozen=True)
+class InSandbox:
+    """Makes the story's application a sandboxed one."""
+
+
 async def play(world: World, steps: list) -> None:
-    stage = await begin(world)
-    await stage.play(*steps)
+    stage = await begin(world, is_native=InSandbox() not in steps)
+    await stage.play(*(step for step in steps if step != InSandbox()))
     await finish(stage)
 
 
-async def begin(world: World) -> Stage:
+async def begin(world: World, *, is_native: bool = True) -> Stage:
     """Start the group and the visitors, and deploy the first version."""
     group = await Group.create(world)
     history = History(group)
     visitors = Visitors(group, history)
     accounts = Accounts(group, await world.chain.direct.access.balance(OWNER.address))
-    stage = Stage(world, group, Laptop(group), history, visitors, accounts)
-    group.process.serve(visitors.run())
+    stage = Stage(world, group, Laptop(group), history, visitors, accounts, is_native)
+    group.process.serve(visitors.visit_servers() if is_native else visitors.visit_sandbox())
     await stage.play(Deploy())
     return stage
 
@@ -91,9 +97,10 @@ def _is_excused(stage: Stage, *, needs_server: bool = True) -> bool:
 
 def _check_expulsion(stage: Stage) -> None:
     """Look in all files of an expelled host for the rows and the code that are younger than its expulsion."""
-    if (loss := stage.group.loss) is None:
+    # Any miner may host a sandboxed application.
+    if (loss := stage.group.loss) is None or not stage.is_native:
         return
-    names = stage.names | {e.row: e.began for e in stage.history.answers if e.jail.host != loss.number}
+    names = stage.names | {e.row: e.began for e in stage.history.answers if e.host != loss.number}
     files = [path for path in stage.group.miners[loss.number].computer.folder.rglob("*") if path.is_file()]
     held = b"".join(path.read_bytes() for path in files)
     leaked = [name for name, time in names.items() if time > loss.expelled_at and name.encode() in held]

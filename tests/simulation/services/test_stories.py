@@ -22,6 +22,7 @@ from tests.simulation.services.faults import (
     Stall,
 )
 from tests.simulation.services.scenario import SCENARIO
+from tests.simulation.services.story import InSandbox
 from tests.simulation.services.variants import VARIANTS
 
 pytestmark = pytest.mark.slow
@@ -70,6 +71,10 @@ CAUGHT = {
             Before("laptop", "TakeCopy", 1, Stall("laptop", 1)),
             Close(),
         ],
+    ),
+    "close_ignores_late_writes": (
+        "every saved row is in a file",
+        [InSandbox(), Deploy(is_broken=True), Before("laptop", "transaction", 0, Congest(6)), Close()],
     ),
     "a_leader_needs_no_promise": (
         "no server answers after a later one",

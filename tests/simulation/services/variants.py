@@ -180,6 +180,11 @@ def only_the_chain_tells_of_a_takeover() -> None:
 
 
 @variant
+def close_ignores_late_writes() -> None:
+    _set(HostedApp, "_save_late_writes", _returning(None))
+
+
+@variant
 def any_version_counts_as_serving() -> None:
     _set(starting, "judge", lambda *_: None)
 

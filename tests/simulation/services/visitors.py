@@ -4,8 +4,11 @@ import asyncio
 import itertools
 import json
 import time
+from contextlib import suppress
 from functools import partial
 
+from noria.hosting.hosts import Hosts
+from noria.hosting.http_messages import HttpError, HttpRequest
 from noria.hosting.links import Links
 from noria.hosting.messages import encode
 from noria.primitives.errors import Error
@@ -36,7 +39,7 @@ class Visitors:
         self._busy: set[int] = set()
         self._numbers = itertools.count()
 
-    async def run(self) -> None:
+    async def visit_servers(self) -> None:
         dice = self._group.world.dice("visitors")
         while True:
             await asyncio.sleep(dice.uniform(*PAUSE_SECONDS))
@@ -44,13 +47,29 @@ class Visitors:
                 self._busy.add(host)
                 self._group.process.serve(self._visit(host))
 
+    async def visit_sandbox(self) -> None:
+        """Write through a gateway's own choice of hosts."""
+        dice = self._group.world.dice("visitors")
+        hosts = Hosts(Links(self._access, self._transport))
+        for number in self._numbers:
+            await asyncio.sleep(dice.uniform(*PAUSE_SECONDS))
+            row = f"visit-{number}."
+            began = now()
+            with suppress(HttpError):
+                lease = (await hosts.app(NAME)).lease
+                response = await hosts.visit(HttpRequest(NAME, "POST", f"/{row}".encode(), [], b""))
+                found = json.loads(response.body)
+                self._history.note(
+                    Answer(row, lease, None, found["code"], frozenset(found["rows"]), began, now())
+                )
+
     async def _visit(self, host: int) -> None:
         history = self._history
         row = f"visit-{next(self._numbers)}."
         began = now()
         if found := await self._request(host, OWNER, f"POST /{row}"):
             jail = self._group.jails[found["jail"]]
-            history.note(Answer(row, jail, found["code"], frozenset(found["rows"]), began, now()))
+            history.note(Answer(row, jail.lease, jail, found["code"], frozenset(found["rows"]), began, now()))
         began = now()
         if history.visitors != "public":
             key, needed = (MEMBER, "members") if history.visitors == "owner" else (None, "public")
