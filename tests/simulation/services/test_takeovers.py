@@ -158,7 +158,8 @@ async def pay_stays_within_the_allowance_across_a_takeover(stage):
     old = group.number_of("leader")
     assert (await stage.play(Load(8), Pause(15), Exec())).has("used its allowance")
     assert await refusal(stage) == 429
-    await stage.play(Restart("leader", 15), Pause(20))
+    # Without a copy, the next leader would not know of the last use.
+    await stage.play(Backup(), Restart("leader", 15), Pause(20))
     assert group.number_of("leader") != old
     assert await refusal(stage) == 429
     assert len(group.jails) == 1
@@ -169,9 +170,11 @@ async def pay_stays_within_the_allowance_across_a_takeover(stage):
 
 @story
 async def a_new_lease_begins_with_a_whole_allowance(stage):
-    await stage.play(Backup(), Load(8), Pause(15), Load(IDLE_CORES))
+    # The first seat leads a new lease, and keeps its bucket in the contract. So another one spends the use.
+    await stage.play(Backup(), Restart("leader", 15), Pause(14), Load(8), Pause(15), Load(IDLE_CORES))
     assert await refusal(stage) == 429
     assert (await stage.play(Restore())).exit_code == 0
+    await stage.play(Pause(5))
     await next_answer(stage)
 
 
