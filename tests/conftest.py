@@ -8,9 +8,11 @@ import os
 import re
 import signal
 import sys
+from collections import Counter
 from collections.abc import Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 import structlog
@@ -23,7 +25,9 @@ from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.machine import writing
 from noria.inference.models.store import InstalledModel, ModelStore
+from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
+from tests.cases import CASES
 from tests.model_download import download_or_skip
 from tests.tiny_model import install_tiny
 
@@ -67,8 +71,22 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("slow")
 
 
+@pytest.hookimpl(trylast=True)  # So that `-k` can choose any case of a sampled test.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    if CASES == 1:
+        items[:] = _sample(items)
     items.sort(key=lambda item: item.get_closest_marker("early") is None)
+
+
+def _sample(items: list[pytest.Item]) -> Iterator[pytest.Item]:
+    """Keep the first case and then every nth of a test that is marked ``sampled(n)``."""
+    seen: Counter[str] = Counter()
+    for item in items:
+        marker = item.get_closest_marker("sampled")
+        function = item.nodeid.partition("[")[0]
+        if marker is None or seen[function] % marker.args[0] == 0:
+            yield item
+        seen[function] += 1
 
 
 @pytest.hookimpl(wrapper=True)
@@ -105,6 +123,30 @@ def own_folders(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 def default_decimal_context() -> Iterator[None]:
     """Undo the precision that importing Vyper sets, which would become part of every captured function."""
     with decimal.localcontext(decimal.Context()):
+        yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def other_tests_are_no_part_of_the_script(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Executors read all of a script's modules for statements that change a library. Hide the other tests.
+
+    A worker has loaded over a thousand. Reading them after each import costs more than most tests, and
+    their statements would cause warnings that depend on the order of the tests.
+    """
+    own = request.module.__name__
+    package = ".".join(own.split(".")[:2])
+
+    def belongs(name: str) -> bool:
+        is_helper = name.startswith(f"{package}.") and ".test_" not in name
+        return name == own or is_helper or not name.startswith("tests.")
+
+    def own_modules() -> list[ModuleType]:
+        loaded = sys.modules.copy().items()
+        return [module for name, module in loaded if belongs(name) and changes._is_own(name, module)]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(changes, "_own_modules", own_modules)
+        patch.setattr(changes, "_INDEX", changes._Index())
         yield
 
 

@@ -4,24 +4,31 @@ Each input line is a JSON request: arguments, environment, working directory, th
 streams, and a time limit in seconds. The reply is a line with the exit code.
 """
 
+import atexit
 import gc
 import importlib
 import json
 import os
+import pkgutil
 import signal
 import sys
+import threading
 
+from noria import cli
 from noria.cli.main import main
 from noria.execution.accounts import load_eth_account
 
 PRELOADED = ("eth_abi", "rich.markdown", "structlog", "uvicorn", "uvloop", "websockets.asyncio.client")
-"""Slow libraries only: a command still performs its own lazy imports of Noria's modules."""
+NOT_PRELOADED = "noria.cli.data"
+"""These commands import NumPy, which starts a thread. The guides' tests start all commands without a fork."""
 
 
 def serve() -> None:
     """Answer requests until standard input closes."""
-    for name in PRELOADED:
-        importlib.import_module(name)
+    commands = [each.name for each in pkgutil.walk_packages(cli.__path__, "noria.cli.")]
+    for name in (*PRELOADED, *commands):
+        if not name.startswith(NOT_PRELOADED):
+            importlib.import_module(name)
     load_eth_account()
     gc.freeze()
     for line in sys.stdin:
@@ -42,7 +49,19 @@ def _run(arguments: list[str], environment: dict[str, str], cwd: str, streams: l
     os.environ.clear()
     os.environ.update(environment)
     sys.argv[1:] = arguments
-    main()
+    try:
+        main()
+    except SystemExit as ended:
+        _exit(ended.code or 0)
+
+
+def _exit(code: int) -> None:
+    """End as the interpreter does, but free no modules, which would take as long as most commands."""
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)
 
 
 if __name__ == "__main__":

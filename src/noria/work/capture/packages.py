@@ -7,8 +7,10 @@ import os
 import sys
 import warnings
 import zipfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from importlib import metadata
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
@@ -82,13 +84,28 @@ def suits_plain_python(names: Iterable[str]) -> bool:
     return named <= found.keys() and not any(map(_is_compiled, found.values()))
 
 
+def _search_path() -> tuple[tuple[str, int], ...]:
+    """Return the places of `sys.path` with their times, which change with each installation there."""
+    found = []
+    for place in sys.path:
+        with suppress(OSError):
+            found.append((str(Path(place).absolute()), Path(place).stat().st_mtime_ns))
+    return tuple(found)
+
+
+@lru_cache(maxsize=1)
+def _distributions_by_package(_search_path: object) -> Mapping[str, list[str]]:
+    """Read the installed distributions. This checks each of their files, and can take seconds."""
+    return metadata.packages_distributions()
+
+
 class _Index:
     """The installed distributions and their top-level packages."""
 
     def __init__(self) -> None:
         self._owners: dict[str, set[str]] = {}
         self._packages: dict[str, set[str]] = {}
-        for package, owners in metadata.packages_distributions().items():
+        for package, owners in _distributions_by_package(_search_path()).items():
             if package.isidentifier() and package not in SKIPPED:
                 self._owners[package] = {normalised(owner) for owner in owners if owner}
                 for owner in self._owners[package]:

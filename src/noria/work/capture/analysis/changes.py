@@ -143,7 +143,7 @@ class _Index:
             # Another thread is importing.
             imports = object()
         if imports != self._imports:
-            self._own = [module for name, module in sys.modules.copy().items() if _is_own(name, module)]
+            self._own = _own_modules()
             self._by_module = {}
         own = self._own
         # A reload gives a module a new specification. `_FILES` keeps the old one, so its id is not reused.
@@ -180,6 +180,10 @@ class _File(NamedTuple):
 
 
 _FILES: Final[WeakKeyDictionary[ModuleType, _File]] = WeakKeyDictionary()
+
+
+def _own_modules() -> list[ModuleType]:
+    return [module for name, module in sys.modules.copy().items() if _is_own(name, module)]
 
 
 def _is_own(name: str, module: object) -> bool:
