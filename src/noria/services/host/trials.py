@@ -27,7 +27,7 @@ IDLE_SECONDS: Final = 30.0
 
 
 @dataclass(slots=True)
-class _Trial:
+class _PackageTrial:
     owner: Address
     installation: Installation
     asked_at: float
@@ -37,7 +37,7 @@ class PackageTrials:
     """The installations for which owners wait. `run` ends those that nobody asks about."""
 
     def __init__(self) -> None:
-        self._trials: list[_Trial] = []
+        self._trials: list[_PackageTrial] = []
 
     async def answer(self, machine: OwnMachine, owner: Address, settings: ServiceSettings) -> PackagesTried:
         """Begin an installation unless it has begun, and describe it. Raises `Refusal`."""
@@ -46,7 +46,7 @@ class PackageTrials:
         if trial is None:
             if len(own) >= OWNER_TRIALS_MAX or len(self._trials) >= TRIALS_MAX:
                 raise Refusal("this miner is trying the packages of too many services")
-            trial = _Trial(owner, Installation(machine, settings, IDLE_SECONDS), loop_time())
+            trial = _PackageTrial(owner, Installation(machine, settings, IDLE_SECONDS), loop_time())
             self._trials.append(trial)
         trial.asked_at = loop_time()
         installation = trial.installation
@@ -65,6 +65,6 @@ class PackageTrials:
         finally:
             await self._end(self._trials)
 
-    async def _end(self, trials: list[_Trial]) -> None:
+    async def _end(self, trials: list[_PackageTrial]) -> None:
         self._trials = [each for each in self._trials if each not in trials]
         await asyncio.gather(*(each.installation.close() for each in trials))

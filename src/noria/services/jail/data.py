@@ -38,7 +38,7 @@ from noria.services.attributes import (
     read_attributes,
 )
 from noria.services.jail.walk import Found, printable, walk
-from noria.services.jail.writer import DataWriter
+from noria.services.jail.writer import TreeWriter
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, Entry, Folder, InvalidFolder
 from noria.work.files.paths import PATH_BYTES_MAX
 from noria.work.units.ids import BlobId, blob_id
@@ -99,7 +99,7 @@ def lay_out(version: Folder, state: Folder, read: Read, data: Path) -> list[str]
         partial.mkdir(ROOT_MODE, parents=True)
         try:
             hand_over(partial)
-            with closing(DataWriter(partial, attributes, read)) as writer:
+            with closing(TreeWriter(partial, attributes, read)) as writer:
                 left_out += writer.write(_visible(version, state, links_of(attributes), read))
             sync_data(partial)
             partial.rename(data)

@@ -26,7 +26,7 @@ from noria.work.files.manifest import Entry
 from noria.work.units.ids import BlobId
 
 
-class DataWriter:
+class TreeWriter:
     """Fills an empty folder that belongs to the jails' user. No process may use it meanwhile.
 
     It makes the links after all folders and files, and only in its own folders, so no path leads through one.
