@@ -60,6 +60,7 @@ class Hosts:
             report=self.said.append, owner=lambda _: owner, install=self.install, keep_terms=Mock()
         )
         hosted.known_survey.return_value.update = self.updates[0] if self.updates else None
+        hosted.lease.find_open.return_value = Mock(draws=1)
         hosted.earlier_version = partial(HostedApp.earlier_version, hosted)
         return hosted_service.HostedService(hosted)
 

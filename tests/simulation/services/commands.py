@@ -26,6 +26,8 @@ OTHER_WARNINGS = "--visitors", "hide yours"
 """These do not tell the owner that data may be missing."""
 ABSENT_HOST = "may have run the server before a takeover"
 """This warning excuses only the rows of the host that it names."""
+LAST_MOMENTS = "the backup lacks what visitors write after its download has begun"
+"""A sandboxed application has no stop, so a restore says this."""
 EVERY_ROW_SAVED = "after close or restore without a warning, every saved row is in a file"
 
 
@@ -74,9 +76,8 @@ class Deploy(Command):
         code = stage.next_name(BROKEN if self.is_broken else "code")
         program = "app.py" if stage.is_native else "app.wasm"
         Path(program).write_text(repr(code))
-        head = stage.group.newest_head() if _is_open(stage) else None
-        # Without a version, there are no visitors to keep, and the default holds.
-        history.allow(self.visitors or ("owner" if head and head.roots.update else "members"))
+        # Only an opening has no visitors to keep, and takes the default.
+        history.allow(self.visitors or ("owner" if _is_open(stage) else "members"))
         previous = history.code
         service = (
             NativeOptions(native=True, visitors=self.visitors, cores=8)
@@ -242,6 +243,8 @@ def _check_ending(stage: Stage, old, said: Said) -> None:
     """Hold a close or a restore to its words. One that repeats another relies on what that has said."""
     if said.is_killed or any("may still be stopped" in line for line in said.lines):
         stage.may_be_down = True
+    if any(LAST_MOMENTS in line for line in said.lines):
+        stage.unstopped_leases.add(old.lease)
     if old.state == State.OPEN and stage.history.saved(old.lease):
         stage.ending = old.lease, said
     if said.exit_code == 0 and stage.ending:
@@ -254,8 +257,7 @@ def _vouched_rows(stage: Stage, lease: bytes, said: Said) -> set[str]:
     warnings = [line for line in said.warnings if not any(words in line for words in OTHER_WARNINGS)]
     if said.has("lacks later writes") or not all(ABSENT_HOST in line for line in warnings):
         return set()
-    if not stage.is_native and lease != stage.group.app.lease:
-        # A sandboxed application has no stop, and its hosts forget the last moments before a restore.
+    if lease in stage.unstopped_leases and lease != stage.group.app.lease:
         return stage.history.confirmed(lease, said.began)
     addresses = map(checksum_address, stage.group.addresses)
     absent = [number for number, address in enumerate(addresses) if address in "".join(warnings)]

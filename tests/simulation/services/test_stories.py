@@ -108,6 +108,14 @@ CAUGHT = {
         "exec runs once",
         [Before("laptop", "Exec", 0, LoseAnswers("laptop", 1, 2)), Exec()],
     ),
+    "unknown_visitors_are_the_default": (
+        "visitors widen only by --visitors",
+        [Deploy("owner"), Backup(), Before("laptop", "transaction", 1, Abort()), Restore(), Deploy()],
+    ),
+    "a_restore_hides_its_last_moments": (
+        "every saved row is in a file",
+        [InSandbox(), Backup(), Before("laptop", "transaction", 0, Congest(6)), Restore()],
+    ),
     "a_backup_takes_no_copy": ("a backup without a warning is fresh", [Pause(5), Backup()]),
     "close_always_warns": (
         "without a fault, no command fails or warns",

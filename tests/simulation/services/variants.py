@@ -210,6 +210,20 @@ def a_repeated_order_has_a_new_id() -> None:
 
 
 @variant
+def unknown_visitors_are_the_default() -> None:
+    _set(HostedService, "_private", lambda _service, version, _reason: version)
+
+
+@variant
+def a_restore_hides_its_last_moments() -> None:
+    def redraw(redraw, hosted: HostedApp, *arguments, **options):
+        hosted.report = lambda _: None
+        return redraw(hosted, *arguments, **options)
+
+    _wrap(HostedApp, "redraw", redraw)
+
+
+@variant
 def a_backup_takes_no_copy() -> None:
     _set(HostedService, "backup", lambda service, file: service._hosted.backup(file))
 

@@ -258,6 +258,12 @@ class HostedApp:
         saved = await self._save_latest(force, flush)
         # Blank hosts are those of a restore that was interrupted.
         resets = not saved.is_blank or allowed != old.allowed
+        if flush is None and saved.shown and not saved.shown.is_static:
+            # A sandboxed application has no stop, so no backup can be its last state for sure.
+            self.report(
+                "the old hosts serve until the new draw takes effect, so the backup lacks what visitors "
+                "write after its download has begun"
+            )
         if resets:
             await self.lease.reset(old, allowed)
         self.report(

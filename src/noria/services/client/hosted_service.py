@@ -152,13 +152,19 @@ class HostedService:
                 )
             basis = Basis.of(old, survey)
             previous = await self._version(old, survey.update) if survey.update else None
-        visitors = packed.visitors or (previous.settings.visitors if previous else packed.settings.visitors)
-        if packed.gives_shell and visitors != "owner":
+        new = _Version(packed.version, packed.chunks, packed.settings)
+        if packed.visitors:
+            new = new.visited_by(packed.visitors)
+        elif previous:
+            new = new.visited_by(previous.settings.visitors)
+        elif old and old.draws > 1:
+            # An interrupted restore may have dismissed the hosts that knew the visitors.
+            new = self._private(new, "the hosts have no version that tells who could visit before")
+        if packed.gives_shell and (visitors := new.settings.visitors) != "owner":
             raise BadArgument(
                 f"this server gives each visitor a shell, with your files, variables and money, so it cannot "
                 f"be open to {'the public' if visitors == 'public' else visitors}: pass --visitors owner"
             )
-        new = _Version(packed.version, packed.chunks, packed.settings).visited_by(visitors)
         if previous and previous.settings.schedules and not new.settings.schedules:
             self._report("warning: the scheduled commands end with this version, unless you repeat --every")
         if old:
