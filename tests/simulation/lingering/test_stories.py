@@ -3,14 +3,17 @@
 import itertools
 from contextlib import closing
 from dataclasses import dataclass
+from unittest.mock import patch
 
 import pytest
 
+from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.client.stored_jobs.store import explain_job, job_values
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobNotOpened
+from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.primitives.types import NOR
 from tests.simulation.jobs.invariants import locked_wei
@@ -243,6 +246,18 @@ async def cancel_does_not_take_another_job_for_its_own(world):
     assert any("a reorganisation has renumbered job 1" in line for line in TRACE.lines)
 
 
+async def cancel_repeats_a_failed_closing_once_a_block(world):
+    async def cancel_in_vain(desk):
+        with closing(JobJournal()) as journal:
+            journal.set_state(desk.rows()[0].id, "closing")
+        with patch.object(JobContract, "close", side_effect=ChainAccessError("refused")) as close:
+            await Cancel().play(desk)
+            await Pause(4).play(desk)
+        assert 2 <= close.call_count <= 6
+
+    await play(world, [Market(1), Script(), Pause(4), Kill(), Look(cancel_in_vain), Wait()])
+
+
 @pytest.mark.parametrize(
     "story",
     [
@@ -259,6 +274,7 @@ async def cancel_does_not_take_another_job_for_its_own(world):
         an_adopted_job_that_vanishes_fails_by_name,
         a_job_whose_ending_is_reverted_for_good_is_closed_again,
         cancel_does_not_take_another_job_for_its_own,
+        cancel_repeats_a_failed_closing_once_a_block,
     ],
 )
 def test_that(story):

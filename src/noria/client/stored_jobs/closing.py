@@ -114,6 +114,7 @@ async def _close(node: str | None, journal: JobJournal, stored: StoredJob, conne
             if found is None or last - found.block > REFUND_WAIT_BLOCKS or time.monotonic() > deadline:
                 return f"{name}: {recovered.message}; if no miner sends the refund, repeat this command then"
             block = found.block
+            last = max(last, block)  # A closing that has failed is repeated only after another block.
             while block <= last and time.monotonic() < deadline:
                 block = (await access.wait_head(block, POLL_BLOCK_SECONDS)).number
 
