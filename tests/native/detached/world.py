@@ -13,8 +13,8 @@ from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.hiring import Hiring
-from noria.native.client.detached.job import Surroundings
 from noria.native.client.detached.runner import DetachedRunner
+from noria.native.client.detached.surroundings import Surroundings
 from noria.native.client.search import MinerOffer, NativeSearch
 from noria.native.outputs import split_output
 from noria.network.errors import PeerNotConnected

@@ -23,7 +23,8 @@ from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.assignment import TOKEN_WEI
 from noria.native.client.detached.book import JobRecord, OpenOrder
-from noria.native.client.detached.job import Surroundings, absence
+from noria.native.client.detached.surroundings import Surroundings
+from noria.native.client.detached.watchdog import absence
 from noria.native.client.search import MinerOffer
 from noria.native.client.thread import directed_config, require_budget
 from noria.primitives.addresses import checksum_address

@@ -4,42 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.detached_view import DetachedView
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, JobStalled
 from noria.market.requester.job_config import JobConfig
-from noria.market.requester.job_contract import JobContract
-from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain
 from noria.native.calls import split_input
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
-from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBook, OrderBookError
+from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookError
 from noria.native.client.detached.dealing import Dealer, queue_seconds
 from noria.native.client.detached.funding import Funding
 from noria.native.client.detached.session import DetachedSession
+from noria.native.client.detached.surroundings import Surroundings
 from noria.native.client.detached.waiters import Waiters
-from noria.native.client.job import (
-    BLOCK_SECONDS_MAX,
-    LOOKAHEAD_UNITS,
-    NO_MACHINE,
-    OFFLINE_SECONDS,
-    TICK_SECONDS_MAX,
-    WARN_SECONDS,
-)
+from noria.native.client.detached.watchdog import Watchdog
+from noria.native.client.job import LOOKAHEAD_UNITS, NO_MACHINE
 from noria.native.client.search import no_machine
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -50,27 +40,6 @@ BLOCKED_SECONDS: Final = 15.0
 PRESUMED_SECONDS: Final = 30.0
 """How long dealing waits for the prices of a miner's kept calls. One miner must not halt the others."""
 CHAIN_SECONDS: Final = 0.5
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings:
-    """What the jobs of one folder share.
-
-    Attributes
-    ----------
-    folder
-        The resume folder, quoted for a shell.
-    flush
-        Writes to disk what the program needs to read the results of the calls that it has submitted.
-    """
-
-    chain: JobContract
-    transport: WorkTransport
-    journal: JobJournal
-    book: OrderBook
-    notices: Notices
-    folder: str
-    flush: Callable[[], None] = lambda: None
 
 
 class DetachedJob:
@@ -123,11 +92,7 @@ class DetachedJob:
         self._failed = 0
         self._lacks_money = False
         self._is_spent = False
-        self._warned: set[str] = set()
-        self._ticked_at = self._clock()
-        self._seen_head = 0
-        self._blockless_seconds = 0.0
-        self._stalled_seconds = 0.0
+        self.watchdog = Watchdog(self.lifecycle, around, record.seconds)
         for order in self._book.orders():
             order.unit.is_over = order.is_withdrawn
             self._units[order.unit.call.nonce] = order.unit
@@ -185,7 +150,9 @@ class DetachedJob:
             self.is_superseded = True
             raise JobClosed("a reorganisation has changed the job")
         self._end_withdrawn()
-        self._watch()
+        self.watchdog.advance(has_calls=bool(self._units))
+        if self.watchdog.is_stalled:
+            raise JobStalled(". ".join(self.watchdog.absences()) or str(explain(self.view())))
         if self._assignments and not any(map(_is_awaited, self._assignments)):
             self._deal()
         self._fund()
@@ -253,7 +220,7 @@ class DetachedJob:
             f"fetching a paid result needs its call's files: {error}. Restore the file and try again today, "
             f"or give the result up with `noria job collect {self._around.folder} --forget {miner}`"
         )
-        self._warn_once(self._around.notices.machine, message)
+        self.watchdog.warn_once(self._around.notices.machine, message)
         self._waiters.fail(unit.call.nonce, JobError(message))
 
     def _take_up(self, nonce: bytes) -> None:
@@ -336,7 +303,7 @@ class DetachedJob:
         if fitting and self._funding.may_lock:
             return
         has_lost_miner = any(each.is_closing or each.channel.is_over for each in self._assignments)
-        if has_lost_miner and self._stalled_seconds < BLOCKED_SECONDS:
+        if has_lost_miner and self.watchdog.stalled_seconds < BLOCKED_SECONDS:
             return  # It may have seen the deadline first. The next job then takes the call.
         if not fitting:
             self._fail(unit, no_machine(problems, 1))
@@ -405,54 +372,6 @@ class DetachedJob:
     def _is_final(self) -> bool:
         return self._caps == self.record.final_caps
 
-    def _watch(self) -> None:
-        seconds = min(TICK_SECONDS_MAX, self._clock() - self._ticked_at)
-        self._ticked_at = self._clock()
-        self._blockless_seconds += seconds
-        if self.lifecycle.head != self._seen_head:
-            self._seen_head = self.lifecycle.head
-            self._blockless_seconds = 0.0
-        answering = [each for each in self._assignments if each.is_answering]
-        is_online = bool(answering) or self._blockless_seconds < BLOCK_SECONDS_MAX
-        for assignment in self._assignments:
-            assignment.watch(seconds, is_online=is_online)
-            if assignment.is_downloading and assignment.disk_problem:
-                self._warn_once(self._around.notices.machine, assignment.disk_problem)
-            if (
-                assignment.attempts
-                and assignment not in answering
-                and assignment.blocked_seconds > WARN_SECONDS
-            ):
-                self._warn_once(self._around.notices.miners, self._absence(assignment))
-        if not (is_online and self._units) or any(map(_is_occupied, answering)):
-            self._stalled_seconds = 0.0
-        else:
-            self._stalled_seconds += seconds
-        # Only after this time without a block does the job know that its own machine is offline.
-        patience = max(self.lifecycle.config.patience, 0 if answering else 2 * BLOCK_SECONDS_MAX)
-        patience += self._around.chain.confirmation_wait_seconds
-        if (
-            self._stalled_seconds > patience
-            or self._blockless_seconds > self.record.seconds + OFFLINE_SECONDS
-        ):
-            raise JobStalled(". ".join(self.absences()) or str(explain(self.view())))
-
-    def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
-        if message not in self._warned:
-            self._warned.add(message)
-            warn(message)
-
-    def absences(self) -> list[str]:
-        """Say which miners have open orders but do not answer, and what the user can do."""
-        return [
-            self._absence(each) for each in self._assignments if each.attempts and not each.channel.is_ready
-        ]
-
-    def _absence(self, assignment: PrepaidAssignment) -> str:
-        channel = assignment.channel
-        problem = f"has left the job: {channel.reason}" if channel.is_over else "does not answer"
-        return absence(channel.claimant.miner, len(assignment.attempts), problem, self._around.folder)
-
     # ------------------------------------------------------------ snapshots
 
     @property
@@ -486,7 +405,7 @@ class DetachedJob:
                 f"the budget cannot prepay {count:,} calls: "
                 f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
             )
-        if absences := self.absences():
+        if absences := self.watchdog.absences():
             return absences[0]
         if unplaced and any(each.is_full for each in self._assignments):
             return f"{unplaced:,} calls wait for room at the miners"
@@ -529,15 +448,6 @@ class DetachedJob:
         )
 
 
-def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
-    """Describe a miner that may have charged for calls whose results are out of reach."""
-    name = checksum_address(miner)
-    return (
-        f"miner {name} has {calls:,} prepaid calls, but {problem}. Try again when it is back. To pay other "
-        f"miners for these calls, end the script and run `noria job collect {folder} --forget {name}`"
-    )
-
-
 def _is_awaited(assignment: PrepaidAssignment) -> bool:
     """Return whether dealing must wait for a miner.
 
@@ -550,7 +460,3 @@ def _is_awaited(assignment: PrepaidAssignment) -> bool:
     return not channel.is_ready or (
         assignment.has_presumed and assignment.presumed_seconds < PRESUMED_SECONDS
     )
-
-
-def _is_occupied(assignment: PrepaidAssignment) -> bool:
-    return assignment.sent_bytes > 0 or any(each.is_accepted for each in assignment.attempts.values())

@@ -31,9 +31,9 @@ from noria.market.requester.units import WorkUnit
 from noria.native.client.detached.announcer import Announcer, parting_line, say
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.hiring import Hiring
-from noria.native.client.detached.job import Surroundings
 from noria.native.client.detached.option import BOOK
 from noria.native.client.detached.runner import DetachedRunner, nonce_of
+from noria.native.client.detached.surroundings import Surroundings
 from noria.native.client.future import NativeFuture
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -226,7 +226,7 @@ class DetachedThread(NativeJobThread):
         def is_done() -> bool:
             if (job := self._detached.running) is None:
                 return self._detached.is_idle
-            absences[:] = job.absences()
+            absences[:] = job.watchdog.absences()
             return job.is_empty or (job.has_caught_up and not waits)
 
         self._wait(is_done, None)

@@ -1,0 +1,33 @@
+"""What the detached jobs of one resume folder share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from noria.market.requester.assignment.connection import WorkTransport
+from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal
+from noria.market.requester.lifecycle.notices import Notices
+from noria.native.client.detached.book import OrderBook
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Surroundings:
+    """What the jobs of one folder share.
+
+    Attributes
+    ----------
+    folder
+        The resume folder, quoted for a shell.
+    flush
+        Writes to disk what the program needs to read the results of the calls that it has submitted.
+    """
+
+    chain: JobContract
+    transport: WorkTransport
+    journal: JobJournal
+    book: OrderBook
+    notices: Notices
+    folder: str
+    flush: Callable[[], None] = lambda: None

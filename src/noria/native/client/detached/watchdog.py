@@ -1,0 +1,98 @@
+"""Lets time pass for a detached job: it warns of absent miners, and tells when the job has stalled."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.native.client.detached.assignment import PrepaidAssignment
+from noria.native.client.detached.surroundings import Surroundings
+from noria.native.client.job import BLOCK_SECONDS_MAX, OFFLINE_SECONDS, TICK_SECONDS_MAX, WARN_SECONDS
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import Address
+
+
+class Watchdog:
+    """Watches one job, whose deadline lies `job_seconds` after its opening.
+
+    Attributes
+    ----------
+    stalled_seconds
+        For how long this machine has been online while no miner that answers has had any of the calls.
+    """
+
+    def __init__(
+        self, lifecycle: JobLifecycle[PrepaidAssignment], around: Surroundings, job_seconds: float
+    ) -> None:
+        self.stalled_seconds = 0.0
+        self._lifecycle = lifecycle
+        self._assignments = lifecycle.roster.current
+        self._around = around
+        self._job_seconds = job_seconds
+        self._warned: set[str] = set()
+        self._ticked_at = lifecycle.clock()
+        self._seen_head = 0
+        self._blockless_seconds = 0.0
+
+    def advance(self, *, has_calls: bool) -> None:
+        """Count the time since the last tick."""
+        lifecycle = self._lifecycle
+        seconds = min(TICK_SECONDS_MAX, lifecycle.clock() - self._ticked_at)
+        self._ticked_at = lifecycle.clock()
+        self._blockless_seconds += seconds
+        if lifecycle.head != self._seen_head:
+            self._seen_head = lifecycle.head
+            self._blockless_seconds = 0.0
+        answering = [each for each in self._assignments if each.is_answering]
+        is_online = bool(answering) or self._blockless_seconds < BLOCK_SECONDS_MAX
+        for assignment in self._assignments:
+            assignment.watch(seconds, is_online=is_online)
+            if assignment.is_downloading and assignment.disk_problem:
+                self.warn_once(self._around.notices.machine, assignment.disk_problem)
+            is_absent = assignment not in answering and assignment.blocked_seconds > WARN_SECONDS
+            if assignment.attempts and is_absent:
+                self.warn_once(self._around.notices.miners, self._absence(assignment))
+        if not (is_online and has_calls) or any(map(_is_occupied, answering)):
+            self.stalled_seconds = 0.0
+        else:
+            self.stalled_seconds += seconds
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the job has waited long enough for its miners, or for the network."""
+        is_answered = any(each.is_answering for each in self._assignments)
+        # Only after this time without a block does the job know that its own machine is offline.
+        patience = max(self._lifecycle.config.patience, 0 if is_answered else 2 * BLOCK_SECONDS_MAX)
+        patience += self._around.chain.confirmation_wait_seconds
+        is_cut_off = self._blockless_seconds > self._job_seconds + OFFLINE_SECONDS
+        return self.stalled_seconds > patience or is_cut_off
+
+    def warn_once(self, warn: Callable[[str], None], message: str) -> None:
+        """Give a warning, unless the job has given it before."""
+        if message not in self._warned:
+            self._warned.add(message)
+            warn(message)
+
+    def absences(self) -> list[str]:
+        """Say which miners have open orders but do not answer, and what the user can do."""
+        return [
+            self._absence(each) for each in self._assignments if each.attempts and not each.channel.is_ready
+        ]
+
+    def _absence(self, assignment: PrepaidAssignment) -> str:
+        channel = assignment.channel
+        problem = f"has left the job: {channel.reason}" if channel.is_over else "does not answer"
+        return absence(channel.claimant.miner, len(assignment.attempts), problem, self._around.folder)
+
+
+def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
+    """Describe a miner that may have charged for calls whose results are out of reach."""
+    name = checksum_address(miner)
+    return (
+        f"miner {name} has {calls:,} prepaid calls, but {problem}. Try again when it is back. To pay other "
+        f"miners for these calls, end the script and run `noria job collect {folder} --forget {name}`"
+    )
+
+
+def _is_occupied(assignment: PrepaidAssignment) -> bool:
+    return assignment.sent_bytes > 0 or any(each.is_accepted for each in assignment.attempts.values())
