@@ -45,6 +45,10 @@ def _read(data: bytes) -> tuple[int, int]:
     return tuple(map(int, _ARGUMENT.search(data).groups()))
 
 
+def number_of(data: bytes) -> int:
+    return _read(data)[0]
+
+
 def _note_end(number: int, output: bytes) -> None:
     say("call", number, "ends")
     OUTPUTS[blob_id(output)] = number

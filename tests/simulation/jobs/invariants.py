@@ -140,9 +140,10 @@ def _check_charges(user: User, charging_miners: dict[int, list[bytes]]) -> None:
     for number, miners in charging_miners.items():
         allowed = 1
         if user.sweep.kind == "verified":
-            # Each script that had the call in flight pays two replicas, and perhaps a slow one's replacement.
-            # It pays no miner twice.
-            allowed = len(set(miners)) * sum(number in each.submitted for each in user.programs)
+            # Each script that had the call in flight pays two replicas, and perhaps a straggler's duplicate.
+            scripts = [each for each in user.programs if number in each.submitted]
+            allowed = sum(2 + (number in each.stragglers) for each in scripts)
+            allowed = min(allowed, len(set(miners)) * len(scripts))  # It pays no miner twice.
         if user.sweep.kind != "detached":
             # Such a job does not wait for a miner that it cannot reach, although that may have charged.
             is_all_unreachable = (user.laptop.computer, "network") in user.troubles

@@ -14,6 +14,8 @@ from noria import Executor, NativeExecutor
 from noria.client.job.guard import GUARD_VARIABLE
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.market.miner import assignment
+from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.timeouts import STRAGGLER_SECONDS
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.detached.collecting import Collection, collect
 from noria.primitives.errors import Error
@@ -79,13 +81,18 @@ class Collect:
 
 @dataclass
 class Program:
-    """One run of the script or of a command. `left_until` is the deadline of a job that it could leave."""
+    """One run of the script or of a command.
+
+    `left_until` is the deadline of a job that it could leave. `stragglers` are the calls of which it has
+    ordered a further replica, because one was late.
+    """
 
     step: Run | Collect
     process: Process
     began: float
     task: asyncio.Task | None = None
     submitted: list[int] = field(default_factory=list)
+    stragglers: set[int] = field(default_factory=set)
     errors: list[Exception] = field(default_factory=list)
     left_until: int | None = None
     collection: Collection | None = None
@@ -126,6 +133,7 @@ class User:
         self.laptop = Laptop(self.world)
         self.laptop.listeners.append(self._hear)
         self._watch_receipts()
+        self._watch_stragglers()
         for miner in self.miners:
             miner.start()
         await self.world.until(lambda: all(miner.service for miner in self.miners), 10, pause=0.05)
@@ -140,6 +148,18 @@ class User:
             return receipt
 
         assignment.sign_receipt = sign_and_note
+
+    def _watch_stragglers(self) -> None:
+        order = Scheduler._order
+
+        def note_and_order(scheduler, state, link) -> None:
+            is_late = scheduler._clock() - state.first_at > STRAGGLER_SECONDS
+            if is_late and len(state.live()) == state.required:
+                data = b"".join(part.data for part in state.unit.parts)
+                self.programs[-1].stragglers.add(calls.number_of(data))
+            order(scheduler, state, link)
+
+        Scheduler._order = note_and_order
 
     def _hear(self, text: str) -> None:
         self.said.append(text)

@@ -27,6 +27,7 @@ CATCHES = [
         "no call is charged twice",
         [Sweep(seconds=(15,), cores=(1,)), Run(1, deadline=25, leaves=True), Wait(), Pause(20)],
     ),
+    ("every_replica_is_a_straggler", "no call is charged twice", [Sweep("verified", (3, 3, 3), (2, 2, 2))]),
     ("miners_send_no_refunds", "every job is refunded", [NATIVE]),
     ("miners_serve_nobody", "in calm weather only the budget fails a call", [ONE_CALL]),
     ("miners_serve_nobody", "in calm weather the script gets all results", [NATIVE]),

@@ -11,6 +11,7 @@ from noria.client.resume.record import ResultRecord
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_contract import JobContract
+from noria.market.requester.scheduler import Scheduler
 from noria.native.client.attempts import Attempt
 from noria.native.client.detached import dealing
 from noria.native.client.detached.assignment import PrepaidAssignment
@@ -61,6 +62,20 @@ def a_job_doubles_its_budget() -> None:
 
 def miners_forget_what_is_paid() -> None:
     CallOrder.mark_paid = lambda _: None
+
+
+def every_replica_is_a_straggler() -> None:
+    order_missing = Scheduler._order_missing
+
+    def order_one_more(scheduler, state, usable, *arguments, **options) -> bool:
+        is_ordered = order_missing(scheduler, state, usable, *arguments, **options)
+        if state.replicas:
+            for link in scheduler.placement.candidates(state, usable):
+                scheduler._order(state, link)
+        return is_ordered
+
+    Scheduler._order_missing = order_one_more
+    Scheduler.tick = Scheduler.fill
 
 
 def miners_send_no_refunds() -> None:
@@ -124,6 +139,7 @@ VARIANTS = {
         a_job_locks_the_default_budget,
         a_job_doubles_its_budget,
         miners_forget_what_is_paid,
+        every_replica_is_a_straggler,
         miners_send_no_refunds,
         miners_serve_nobody,
         a_lost_connection_bans,
