@@ -170,7 +170,7 @@ async def test_a_kept_unit_goes_to_its_miner_and_needs_no_room():
 
 
 @virtual
-async def test_a_kept_unit_fails_before_a_small_budget_pays_another_miner_for_it():
+async def test_a_budget_that_covers_one_limit_fetches_the_paid_results_of_two_miners():
     units = [Submitted(call_of(is_resumable=True)) for _ in range(2)]
     miners = [Miner(number, free_nonces={unit.call.nonce}) for number, unit in enumerate(units)]
     for miner, unit in zip(miners, units, strict=True):
@@ -180,7 +180,7 @@ async def test_a_kept_unit_fails_before_a_small_budget_pays_another_miner_for_it
             world.job.add(unit.unit)
         await ended(units)
         assert world.job.view().spent == "0"
-    assert isinstance(units[1].error, BudgetSpent)
+    assert [miner_of(unit) for unit in units] == [miner.address for miner in miners]
 
 
 # ---------------------------------------------------------------- money

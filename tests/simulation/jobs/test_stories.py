@@ -3,18 +3,22 @@
 import json
 import sqlite3
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.units import UnitStage
 from noria.market.requester.errors import BudgetSpent, JobStalled
+from noria.native.client.job import NativeJob
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.scenario import play
 from tests.simulation.jobs.steps import Congest, Cut, Kill, Pause, Reorganise, Restart, Stall, StayAway, Wait
 from tests.simulation.jobs.sweep import LIMIT, Collect, Run, Sweep
 from tests.simulation.kernel.client import simulate
+from tests.simulation.kernel.trace import TRACE
 
 pytestmark = pytest.mark.slow
 LEAVE_AND_MISS_THE_DEADLINE = [Wait(), StayAway(), Pause(15)]
@@ -101,6 +105,51 @@ def hold_in_order(assignment, unit):
 @pytest.mark.parametrize("is_released_miner", [False, True])
 def test_a_paid_result_overtakes_a_late_one_or_is_collected(is_released_miner):
     check(a_paid_result_overtakes_a_late_one, is_released_miner)
+
+
+@dataclass(frozen=True)
+class LeaveKeptResults:
+    """Kill the script when miners have charged for its calls but it has no result, or before they end."""
+
+    are_paid: bool = True
+
+    async def play(self, user):
+        if self.are_paid:
+            with patch.object(NativeJob, "_deliver"):
+                assert await user.world.until(lambda: len(user.paid_calls()) == len(user.numbers), 60)
+                await Kill().play(user)
+        else:
+            await Pause(8).play(user)
+            await Kill().play(user)
+        await Pause(15).play(user)
+
+
+async def paid_results_of_a_native_job_need_no_reservation(world, budget):
+    user = await play(world, [Sweep("native", (15, 15, 15)), Run(9), LeaveKeptResults(), Run(budget), Wait()])
+    assert (user.programs[1].submitted, user.programs[1].errors) == ([0, 1, 2], [])
+    assert user.paid_calls() == dict.fromkeys(range(3), 1)
+
+
+@pytest.mark.parametrize("budget", [0.1, 1, 2])
+def test_paid_results_of_a_native_job_need_no_reservation(budget):
+    check(paid_results_of_a_native_job_need_no_reservation, budget)
+
+
+async def an_unpaid_result_of_a_native_job_needs_its_price_and_outlasts_a_lower_budget(world):
+    steps = [Sweep("native", (15,), (1,)), Run(1), LeaveKeptResults(are_paid=False)]
+    user = await play(world, [*steps, Run(0.5), Wait(), Run(0.8), Wait()])
+    assert [errors_of(each) for each in user.programs] == [[], [BudgetSpent], []]
+    assert "the budget lacks 0.05 NOR" in str(user.programs[1].errors[0])
+    assert sum("call 0 ends" in line for line in TRACE.lines) == 1
+
+
+async def a_straggler_and_its_duplicate_that_end_together_are_both_paid(world):
+    sweep = Sweep("verified", (3, 15, 15, 1, 1), (1, 2, 2))
+    user = await play(world, [sweep, Run(1), Wait()])
+    (script,) = user.programs
+    thrice = {number for number, count in user.paid_calls().items() if count == 3}
+    assert thrice
+    assert thrice <= script.stragglers
 
 
 class AgeTheBook:
@@ -228,6 +277,8 @@ def test_another_miner_continues_for_a_lost_one(kind):
     [
         paid_results_need_neither_budget_nor_a_full_wallet,
         a_late_result_needs_only_its_price,
+        an_unpaid_result_of_a_native_job_needs_its_price_and_outlasts_a_lower_budget,
+        a_straggler_and_its_duplicate_that_end_together_are_both_paid,
         a_late_result_beyond_the_budget_closes_the_job_and_waits_for_the_next,
         the_book_of_a_release_is_adopted_and_collected,
         a_script_gives_its_budget_to_the_job_of_collect,

@@ -147,9 +147,23 @@ class NativeAssignment:
         return self.budget.price * sum(each.reserved_fuel for each in self.pending)
 
     @property
+    def has_presumed(self) -> bool:
+        """Whether some call is presumed paid, so that its price is not known yet."""
+        return any(each.is_presumed_paid for each in self.pending)
+
+    @property
     def slack(self) -> int:
         """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
-        return self.budget.cap + self.budget.raising - self.budget.received - self.reserved
+        # Any reservation leaves room in the cap, so the token is never added to one.
+        reserved = self.reserved or TOKEN_WEI * self.has_presumed
+        return self.budget.cap + self.budget.raising - self.budget.received - reserved
+
+    @property
+    def held_shortfall(self) -> int:
+        """The wei that the cap lacks for a held result. No honest miner asks for more than the limits."""
+        limits = self.budget.price * sum(each.unit.work.fuel_limit for each in self.pending)
+        is_plausible = self._needed <= self.budget.received + limits
+        return max(0, self._needed - self.budget.cap - self.budget.raising) if is_plausible else 0
 
     @property
     def repeated_bytes(self) -> int:
@@ -254,10 +268,10 @@ class NativeAssignment:
 
     # ------------------------------------------------------------ commands from the job
 
-    def start(self, unit: NativeUnit) -> None:
-        """Queue a unit. Its order leaves once the cap covers its whole limit."""
+    def start(self, unit: NativeUnit, *, is_presumed_paid: bool = False) -> None:
+        """Queue a unit. Its order leaves once the cap covers what it reserves."""
         self.started += 1
-        attempt = Attempt(unit, self, self.started, unit.work.unit_id in self.kept)
+        attempt = Attempt(unit, self, self.started, unit.work.unit_id in self.kept, is_presumed_paid)
         self.kept.discard(unit.work.unit_id)
         self.attempts[attempt.number] = attempt
         unit.attempts.append(attempt)

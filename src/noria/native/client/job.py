@@ -35,7 +35,7 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain, rough_duration
 from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.calls import split_input
-from noria.native.client.assignment import UNITS_MAX, NativeAssignment
+from noria.native.client.assignment import TOKEN_WEI, UNITS_MAX, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
 from noria.native.client.search import no_machine
@@ -313,7 +313,10 @@ class NativeJob:
                 if unit in self._waiting and promised.issuperset(ready):
                     break
         for assignment in self._assignments:
-            self._fund(assignment)
+            if assignment.has_presumed:
+                self._fund_presumed(assignment)
+            else:
+                self._fund(assignment)
 
     def _candidates(self, unit: NativeUnit) -> tuple[list[NativeAssignment], dict[Address, str]]:
         """Return the miners that could run one more replica of a unit, and why the others cannot."""
@@ -346,8 +349,8 @@ class NativeJob:
         elif not self._begin(unit):
             self._fail(unit, CancelledError())
         else:
-            for assignment in chosen:
-                assignment.start(unit)
+            for assignment, is_presumed_paid in chosen.items():
+                assignment.start(unit, is_presumed_paid=is_presumed_paid)
             self._waiting.pop(unit, None)
             self._urgent.pop(unit, None)
             self._changed.set()
@@ -390,15 +393,28 @@ class NativeJob:
 
     def _payable(
         self, unit: NativeUnit, miners: list[NativeAssignment], count: int
-    ) -> list[NativeAssignment]:
-        """Return the first `count` miners whose caps cover the unit's limit, or can be raised to do so."""
+    ) -> dict[NativeAssignment, bool]:
+        """Return the first `count` miners whose caps cover what the unit reserves, or can be raised to do so.
+
+        Each comes with whether the unit is presumed paid there. A kept unit is, if the money is too scarce
+        for its limit. It is then alone at its miner, so that it cannot spend another call's reservation.
+        """
         spare = self._spare
-        found = list[NativeAssignment]()
+        tokens = TOKEN_WEI * len(self._assignments)
+        found: dict[NativeAssignment, bool] = {}
         for each in miners:
-            missing = max(0, unit.work.fuel_limit * each.budget.price - max(0, each.slack))
-            if len(found) < count and missing <= spare:
+            if len(found) == count:
+                break
+            slack = max(0, each.slack)
+            missing = max(0, unit.work.fuel_limit * each.budget.price - slack)
+            # A kept unit leaves the tokens that other kept units may need.
+            is_scarce = missing > 0 and count * missing + tokens > spare
+            if is_presumed_paid := is_scarce and unit.work.unit_id in each.kept:
+                missing = max(0, TOKEN_WEI - slack)
+            is_blocked = bool(each.pending) if is_presumed_paid else each.has_presumed
+            if missing <= spare and not is_blocked:
                 spare -= missing
-                found.append(each)
+                found[each] = is_presumed_paid
         return found
 
     def _move(self) -> None:
@@ -409,11 +425,11 @@ class NativeJob:
                 idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
                 # A miner's other jobs show only when a call waits there, so the call tries all in turn.
                 idle = sorted(self._by_preference(unit, idle), key=lambda each: each.left_at)
-                for target in self._payable(unit, idle, 1):
+                for target, is_presumed_paid in self._payable(unit, idle, 1).items():
                     unit.moves += assignment.channel.is_ready
                     assignment.left_at = self._clock()
                     attempt.assignment.cancel(attempt)
-                    target.start(unit)
+                    target.start(unit, is_presumed_paid=is_presumed_paid)
 
     # ------------------------------------------------------------ money
 
@@ -433,6 +449,24 @@ class NativeJob:
         amount = min(self._budget.available, max(0, -slack) + ahead)
         if amount and (slack < 0 or 4 * ahead >= reserved):
             self.lifecycle.raise_cap(assignment.channel, amount)
+
+    def _fund_presumed(self, assignment: NativeAssignment) -> None:
+        """Raise a cap by the token, or by the price of a kept result that proves to be unpaid."""
+        if assignment.budget.raising or not self.lifecycle.may_raise:
+            return
+        shortfall = assignment.held_shortfall
+        if shortfall <= self._spare:
+            if 0 < (amount := shortfall or -assignment.slack) <= self._budget.available:
+                self.lifecycle.raise_cap(assignment.channel, amount)
+        elif any(each.reserved for each in self._assignments):
+            self._lacks_money = True
+        else:
+            message = (
+                "a miner has kept the call's result, but it is not paid yet, and the budget lacks "
+                f"{exact_amount(shortfall - self._spare)} for it: raise the budget"
+            )
+            for attempt in assignment.pending:
+                self._fail(attempt.unit, BudgetSpent(message))
 
     # ------------------------------------------------------------ time
 

@@ -45,16 +45,23 @@ SURVEY_SECONDS: Final = 120.0
 
 
 def native_config(
-    config: JobConfig, offers: Mapping[Address, MinerOffer], call: Call, unfit: Collection[Address] = ()
+    config: JobConfig,
+    offers: Mapping[Address, MinerOffer],
+    call: Call,
+    unfit: Collection[Address] = (),
+    *,
+    has_kept_units: bool = False,
 ) -> JobConfig:
     """Direct a job to these miners, with caps that suit its first call; raise `BudgetSpent` if none can.
 
     The miners `unfit` cannot run that call. A cap could strand money there, so all caps then start at 0.
+    A job that `has_kept_units` opens with any budget, because they may be paid already.
     """
     plan = config.plan
     count = len(offers)
     limits = sorted(call.fuel_limit * offer.price for miner, offer in offers.items() if miner not in unfit)
-    require_budget(plan.budget, sum(limits[: plan.replicas]))
+    if not has_kept_units:
+        require_budget(plan.budget, sum(limits[: plan.replicas]))
     # Money in a cap cannot move, so half of it stays free, unless every call runs on every miner.
     most = plan.budget // (count if count == plan.replicas else 2 * count)
     # A held result and the call that follows it each reserve a limit, and a third pays for finished calls.
@@ -167,7 +174,10 @@ class NativeJobThread(JobThread):
         config = await job_config(self._connected, self.program, self.settings)
         offers, first = await self._hire(config.plan, self._early)
         unfit = {miner for miner, lack in shortfalls(offers, first).items() if lack}
-        config = native_config(config, offers, split_input(first.parts[0].data)[0], unfit)
+        kept = {unit for offer in offers.values() for unit in offer.machine.kept}
+        has_kept_units = bool(kept) and any(each.unit_id in kept for each in self._early)
+        call = split_input(first.parts[0].data)[0]
+        config = native_config(config, offers, call, unfit, has_kept_units=has_kept_units)
         job = NativeJob(
             self._connected.job_contract(self.wallet),
             transport,

@@ -20,7 +20,7 @@ from noria.market.messages import (
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.native.client.assignment import RETRY_SECONDS, TOKEN_WEI, NativeAssignment
+from noria.native.client.assignment import RETRY_SECONDS, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
 from noria.primitives.addresses import checksum_address
@@ -84,11 +84,9 @@ class PrepaidAssignment(NativeAssignment):
             self.kept.add(unit.work.unit_id)
             self.start(unit)
 
-    def start(self, unit: NativeUnit) -> None:
+    def start(self, unit: NativeUnit, *, is_presumed_paid: bool = False) -> None:
         """Queue a unit. One that the miner has kept reserves nothing at first."""
-        super().start(unit)
-        attempt = unit.attempts[-1]
-        attempt.is_presumed_paid = attempt.is_kept
+        super().start(unit, is_presumed_paid=is_presumed_paid or unit.work.unit_id in self.kept)
 
     # ------------------------------------------------------------ queries
 
@@ -102,18 +100,6 @@ class PrepaidAssignment(NativeAssignment):
         """Whether the miner has its whole window, or keeps refusing. Its node may see a new cap late."""
         is_refusing = self.lacks_room and self.blocked_seconds > 2 * RETRY_SECONDS
         return is_refusing or 0 < self.window <= sum(each.is_sent for each in self.attempts.values())
-
-    @property
-    def has_presumed(self) -> bool:
-        """Whether some call is presumed paid, so that its price is not known yet."""
-        return any(each.is_presumed_paid for each in self.pending)
-
-    @property
-    def slack(self) -> int:
-        """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
-        # Any reservation leaves room in the cap, so the token is never added to one.
-        is_token_needed = self.has_presumed and not self.reserved
-        return super().slack - TOKEN_WEI * is_token_needed
 
     @property
     def shortfall(self) -> int:
