@@ -136,6 +136,15 @@ async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):
             await Scripted({A: script}).execute(["x"], print, print)
 
 
+async def test_a_command_is_refused_at_once_while_the_owner_has_stopped_the_service(monkeypatch):
+    monkeypatch.setattr(hosts, "PAUSE_SECONDS", None)  # Any wait fails.
+    app = SimpleNamespace(is_frozen=False, term=SimpleNamespace(members=(A,)))
+    status = ServiceStatus("stopped", reason="the owner is closing", stopped_until=1)
+    service = SimpleNamespace(standing=returning(Standing(app, {A: status}, {})))
+    with pytest.raises(HostsFailed, match="has not run: the owner is closing"):
+        await ServiceHosts._jail(service)
+
+
 async def test_a_command_says_once_why_it_waits():
     said = []
     script = [Progress(problem="spent"), Progress(problem="spent"), Progress(), Progress((), 0)]

@@ -20,7 +20,7 @@ from noria.services.settings import ServiceSettings
 from noria.work.files.manifest import Entry, Folder
 
 LEADER = bytes(20)
-APP = SimpleNamespace(is_frozen=False, term=SimpleNamespace(members=(LEADER,)))
+APP = SimpleNamespace(is_frozen=False, lease=bytes(32), term=SimpleNamespace(members=(LEADER,)))
 BROKEN = Failure("it has ended", is_own=True)
 UNHEALTHY = Failure("GET /health gets the status 500", is_own=True, answers=True)
 UNKNOWN = Failure("the running host gives no answer", is_own=False)
@@ -116,11 +116,21 @@ async def test_a_silent_version_that_may_only_be_slow_stays_with_a_warning(befor
     assert "version 2 has opened its port, but is not known to serve" in hosted.report.call_args[0][0]
 
 
+@pytest.mark.parametrize("leader", [LEADER, bytes([1]) * 20], ids=["the same leader", "another"])
+async def test_an_update_warns_of_a_takeover_that_happens_meanwhile(leader, monkeypatch):
+    monkeypatch.setattr(hosted_service.HostedService, "_warn_of_hidden", AsyncMock())
+    began = SimpleNamespace(lease=APP.lease, term=SimpleNamespace(members=(leader, LEADER)))
+    hosted = await update(monkeypatch, {}, [None], began=began)
+    warnings = [f"taken over from 0x{leader.hex()}" in call.args[0] for call in hosted.report.call_args_list]
+    assert warnings == [True] * (leader != LEADER)
+
+
 async def update(monkeypatch, before, failures, back=None, **options):
     monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
     monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))
     hosted = AsyncMock(report=Mock(), owner=Mock(return_value=AsyncMock()))
     hosted.owner().ask_all.return_value = {}, {}
+    hosted.lease.read.return_value = APP
     installed = Installed(Mock(), 2, 3, None, 0, [])
     hosted.install.side_effect = [installed, back or replace(installed, version=3)]
     service = hosted_service.HostedService(hosted)

@@ -4,7 +4,7 @@ import secrets
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
@@ -60,7 +60,7 @@ class Hosts:
             report=self.said.append, owner=lambda _: owner, install=self.install, keep_terms=Mock()
         )
         hosted.known_survey.return_value.update = self.updates[0] if self.updates else None
-        hosted.lease.find_open.return_value = Mock(draws=1)
+        hosted.lease.find_open.return_value = MagicMock(draws=1)
         hosted.earlier_version = partial(HostedApp.earlier_version, hosted)
         return hosted_service.HostedService(hosted)
 

@@ -69,9 +69,10 @@ async def choose_earlier(
             return each.number
         passed.add(_deployment(later))
     if to is None and failures:
+        failed = f"Versions {', '.join(failures)} have" if failures[1:] else f"Version {failures[0]} has"
         raise OperationError(
-            f"the hosts keep no other code that has served, so version {present.number} stays. Version "
-            f"{', '.join(failures)} has failed: `--to NUMBER` tries it again"
+            f"the hosts keep no other code that has served, so version {present.number} stays. "
+            f"{failed} failed: `--to NUMBER` tries a failed version again"
         )
     return to
 

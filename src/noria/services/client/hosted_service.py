@@ -174,7 +174,7 @@ class HostedService:
         else:
             await self._open(terms, new.settings, packed.foreign, packed.binaries)
         basis = await self._await_hosts(new.settings, basis, at_once)
-        return await self._replace(previous, new, basis, show_log, check=packed.check)
+        return await self._replace(previous, new, basis, show_log, check=packed.check, began=old)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> Serving:
         """Install what `choose_earlier` picks, with the stricter of its visitors and the present ones."""
@@ -187,7 +187,8 @@ class HostedService:
         present = await self._version(app, survey.update)
         await check_seated(self._hosts, app, wanted.settings, (), self._report)
         wanted = self._no_wider(wanted, present)
-        return await self._replace(present, wanted, Basis.of(app, survey), show_log, keeps_silent=True)
+        basis = Basis.of(app, survey)
+        return await self._replace(present, wanted, basis, show_log, keeps_silent=True, began=app)
 
     async def restore(
         self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
@@ -339,10 +340,12 @@ class HostedService:
         check: str = "",
         *,
         keeps_silent: bool = False,
+        began: App | None = None,
     ) -> Serving:
         """Install a version, and `previous` again if the new one is to blame for a failure.
 
         Silence at an open port is a failure only if `previous` answered promptly, unless it `keeps_silent`.
+        `began` is the service as the command first saw it, if its data is to stay.
         """
         standing = await self._hosts.standing() if previous else None
         status = standing.running if standing else None
@@ -357,6 +360,8 @@ class HostedService:
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
         installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
         failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
+        if began and standing:
+            await self._warn_of_takeover(began)
         if failure and failure.is_silent and (keeps_silent or not answers_promptly(status)):
             self._report(
                 f"warning: version {installed.version} has opened its port, but is not known to serve: "
@@ -411,6 +416,18 @@ class HostedService:
             if check and (wait := await judge_check(self._request, check)):
                 outcome += f", although there {wait.failure.reason}"
         return outcome
+
+    async def _warn_of_takeover(self, began: App) -> None:
+        """Name a leader that was replaced during the command, whose success would hide the loss."""
+        with suppress(Error):  # The outcome matters more, and `status` also shows such data.
+            now = await self._lease.read()
+            leaders = began.term.members[:1]
+            if leaders and now.lease == began.lease and now.term.members[:1] != leaders:
+                self._report(
+                    f"warning: another host has taken over from {checksum_address(leaders[0])}, "
+                    f"so the writes since its last copy may be missing. When it is back, "
+                    f"`noria app status {self.name}` shows how to save them"
+                )
 
     async def _warn_of_hidden(self, version: Folder) -> list[str]:
         """Name the files of a running version that its server does not see."""

@@ -198,6 +198,10 @@ class ServiceHosts:
             status = standing.running
             if standing.leader and status and len(status.run) == 16:
                 return standing.leader, status.run
-            if standing.app.is_frozen or time.monotonic() > deadline or (status and status.phase == "paused"):
+            # No jail follows soon in these states, so waiting would only delay the refusal.
+            is_held = (
+                standing.app.is_frozen or standing.stopped_until or (status and status.phase == "paused")
+            )
+            if is_held or time.monotonic() > deadline:
                 raise HostsFailed(f"the command has not run: {standing.problem:.500}")
             await asyncio.sleep(PAUSE_SECONDS)
