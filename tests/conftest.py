@@ -25,6 +25,7 @@ from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.machine import writing
 from noria.inference.models.store import InstalledModel, ModelStore
+from noria.pool import differences
 from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 from tests.cases import CASES
@@ -128,25 +129,25 @@ def default_decimal_context() -> Iterator[None]:
 
 @pytest.fixture(scope="module", autouse=True)
 def other_tests_are_no_part_of_the_script(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Executors read all of a script's modules for statements that change a library. Hide the other tests.
+    """Executors and pools read all modules of the user's script. Hide the other tests from them.
 
-    A worker has loaded over a thousand. Reading them after each import costs more than most tests, and
-    their statements would cause warnings that depend on the order of the tests.
+    A worker has loaded over a thousand. Reading them costs more than most tests do, and their statements
+    would cause warnings that depend on the order of the tests.
     """
     own = request.module.__name__
     package = ".".join(own.split(".")[:2])
 
-    def belongs(name: str) -> bool:
+    def belongs(module: ModuleType) -> bool:
+        name = module.__name__
         is_helper = name.startswith(f"{package}.") and ".test_" not in name
         return name == own or is_helper or not name.startswith("tests.")
 
-    def own_modules() -> list[ModuleType]:
-        loaded = sys.modules.copy().items()
-        return [module for name, module in loaded if belongs(name) and changes._is_own(name, module)]
-
+    own_modules = changes._own_modules
+    is_own = differences.is_own
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(changes, "_own_modules", own_modules)
+        patch.setattr(changes, "_own_modules", lambda: list(filter(belongs, own_modules())))
         patch.setattr(changes, "_INDEX", changes._Index())
+        patch.setattr(differences, "is_own", lambda module: is_own(module) and belongs(module))
         yield
 
 

@@ -46,6 +46,7 @@ def assert_no_fault(python, tier, *options):
     assert done.stdout.endswith(" 0 needless, 0 crash, 0 silent\n")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.timeout(1200)
 def test_a_sample_has_no_fault(python, tier):
     assert_no_fault(python, tier, "--count", str(100 * (CASES - 1)))

@@ -48,6 +48,7 @@ def test_a_native_example_tells_a_group_to_start_no_local_network(name: str) -> 
     assert command.encode() in files_of(name)[Path("README.md")]
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.long
 @pytest.mark.parametrize("name", sorted(set(CATALOGUE) - {"words"}))
 def test_each_module_of_a_copy_imports_in_its_folder(name: str, tmp_path: Path) -> None:

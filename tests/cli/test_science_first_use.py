@@ -61,6 +61,7 @@ def interrupt_a_search() -> None:
 
 
 # A busy machine may cause warnings about waits.
+@pytest.mark.soak
 @pytest.mark.filterwarnings("default::UserWarning:noria")
 def test_the_example_runs_and_ctrl_c_leaves_no_money_locked(
     market: Market, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -301,7 +301,7 @@ def test_all_kinds_at_once_on_a_bad_network() -> None:
     assert simulation.addresses([0, 1, 2]) <= simulation.slashed()
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_hundred_nodes() -> None:
     kinds: list[Behaviour] = [Equivocator(), DoubleVoter(), Forger(), LIAR, Silent(), Withholder((5, 11))]
     plan = Plan(

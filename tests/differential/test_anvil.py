@@ -112,6 +112,7 @@ def account(node: Node, address: bytes) -> dict[str, Any]:
     return {name: result(node, *call) for name, call in calls.items()}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_same_receipts_and_accounts(name: str, nodes: tuple[Node, Node]) -> None:
     ours, theirs = nodes

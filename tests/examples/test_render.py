@@ -202,7 +202,7 @@ def test_mistakes_are_reported_in_one_line(tmp_path: Path, arguments: list[str],
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_the_module_is_what_its_source_compiles_to(tmp_path: Path) -> None:
     build(tmp_path / "again.wasm")
     assert (tmp_path / "again.wasm").read_bytes() == MODULE.read_bytes()

@@ -30,9 +30,18 @@ RUN_ELSEWHERE = {
     "examples/words/README.md": "tests/examples/test_words.py",
 }
 """Examples that are too costly to run twice, each with the page or test that runs it."""
-MARKS = {"docs/guide/court.md": pytest.mark.early} | dict.fromkeys(
-    ("docs/guide/science.md", "docs/guide/objects.md", "examples/models/README.md"), pytest.mark.science
-)
+ONLY_IN_SOAK = {
+    *(f"docs/guide/{name}.md" for name in ("accounts", "applications", "confidential", "private-data")),
+    *(f"docs/operate/{name}.md" for name in ("clusters", "fast-sync", "mining", "native", "node")),
+    *(f"docs/operate/{name}.md" for name in ("oracle-reporting", "several-machines", "upgrades")),
+    *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),
+}
+"""Costly pages about a feature that another test of CI shows on a real network."""
+PAGES_WITH_MARK = {
+    "early": {"docs/guide/court.md"},
+    "science": {"docs/guide/science.md", "docs/guide/objects.md", "examples/models/README.md"},
+    "soak": ONLY_IN_SOAK,
+}
 PATTERNS = ("README.md", "docs/guide/*.md", "docs/operate/*.md", "examples/*/README.md")
 PAGES = sorted(str(path.relative_to(REPOSITORY)) for each in PATTERNS for path in REPOSITORY.glob(each))
 NETWORK_LINK = "getting-started.md#start-a-network"
@@ -43,6 +52,10 @@ FIXTURES = {
     "smollm2": "real_model",
     "cast ": "cast_path",
 }
+
+
+def marks_of(page: str) -> list[pytest.MarkDecorator]:
+    return [getattr(pytest.mark, name) for name, pages in PAGES_WITH_MARK.items() if page in pages]
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +80,7 @@ def shared_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[M
 @pytest.mark.parametrize(
     "page",
     [
-        pytest.param(page, marks=MARKS.get(page, ()))
+        pytest.param(page, marks=marks_of(page))
         for page in PAGES
         if page not in {*CANNOT_RUN, *RUN_ELSEWHERE}
     ],
@@ -93,7 +106,7 @@ def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureR
 
 
 def test_the_exceptions_are_pages() -> None:
-    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *FOLLOWED_TO_THE_END} <= set(PAGES)
+    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *FOLLOWED_TO_THE_END, *ONLY_IN_SOAK} <= set(PAGES)
     assert all((REPOSITORY / other).exists() for other in RUN_ELSEWHERE.values())
 
 

@@ -40,6 +40,7 @@ async def test_flask_registers_a_user_and_keeps_a_post_across_a_restart(tmp_path
         assert later.app.position == before
 
 
+@pytest.mark.soak
 async def test_django_migrates_and_its_admin_saves_a_row(tmp_path: Path) -> None:
     (tmp_path / "env").write_text("SECRET_KEY=unguessable")
     async with visiting("django_site", tmp_path, tmp_path / "env") as visitor:
@@ -58,6 +59,7 @@ async def test_django_migrates_and_its_admin_saves_a_row(tmp_path: Path) -> None
         assert visitor.app.position.start_state == started
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("script", ["todos.py", "alchemy.py"])
 async def test_each_item_is_kept(tmp_path: Path, script: str) -> None:
     async with visiting(script, tmp_path) as visitor:

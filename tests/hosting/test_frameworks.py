@@ -47,6 +47,7 @@ SETTINGS = {
 """
 
 
+@pytest.mark.soak
 async def test_django_without_a_database_follows_its_zone_and_names_its_cache(tmp_path: Path) -> None:
     site = write(tmp_path, {"app.py": "SETTINGS = {'TIME_ZONE': 'Asia/Tokyo'}" + DJANGO})
     async with visiting(site, tmp_path / "state", thorough=False) as visitor:

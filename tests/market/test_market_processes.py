@@ -76,6 +76,7 @@ async def refund_all(url: str, jobs: list[int]) -> None:
 # ---------------------------------------------------------------- requesters that do not pay
 
 
+@pytest.mark.soak
 async def test_requesters_that_do_not_pay(market: Market) -> None:
     key = PrivateKey(dev_accounts()[5].private_key)
     first, *_, fourth = market.network.nodes
@@ -208,6 +209,7 @@ def test_a_dishonest_miner(market: Market) -> None:
 # ---------------------------------------------------------------- processes that die
 
 
+@pytest.mark.soak
 def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
     first, second, third, fourth = market.network.nodes
     # Restart it as an honest miner.
@@ -262,6 +264,7 @@ def test_nodes_and_users_die_in_the_middle(market: Market) -> None:
     assert len(money.of(Committed, job)) >= 2
 
 
+@pytest.mark.soak
 def test_a_job_with_files_survives_a_miner_that_is_killed_during_its_upload(
     market: Market, tmp_path: Path
 ) -> None:

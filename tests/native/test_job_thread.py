@@ -116,6 +116,7 @@ def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):
         assert opened.view().job is None
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(SECONDS + 10)
 def test_no_executor_on_a_network_changes_the_scripts_state(tmp_path):
     python_runtime()

@@ -181,6 +181,7 @@ def check_verification(network: Network) -> None:
     assert none.stderr.splitlines()[-1].startswith("error: there is no block 1000000")
 
 
+@pytest.mark.soak
 def test_the_command_line_makes_and_ends_a_network(tmp_path: Path) -> None:
     folder = str(tmp_path / "net")
     try:

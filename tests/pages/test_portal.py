@@ -137,6 +137,7 @@ def main(tmp_path, monkeypatch):
         yield node.url
 
 
+@pytest.mark.soak
 def test_the_pages_and_the_command_say_where_things_are(axe, tab, main, tmp_path):
     key = file_with(tmp_path / "key", dev_accounts()[1].private_key.hex())
     deposit = ("child", "deposit", "farm", "5 NOR", "--private-key-file", key)

@@ -82,6 +82,7 @@ def compare(program, script, top, modules=STANDARD):
     assert {path: FILES[path] for path in left if path in FILES} | changed == left
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.long
 @pytest.mark.parametrize("script", STANDARD_SCRIPTS)
 def test_a_script_gives_the_native_value_and_files(python, script, tmp_path):

@@ -6,6 +6,7 @@ from tests.science.large_inputs import CALLS, agree, evaluate
 from tests.science.units import run
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("library", CALLS)
 def test_results_equal_the_native_ones(program, library):

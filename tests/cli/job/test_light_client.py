@@ -15,7 +15,7 @@ from tests.cli.command import file_with, noria
 from tests.cli.market_network import User, running_network
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 async def test_a_job_succeeds_and_names_the_lying_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

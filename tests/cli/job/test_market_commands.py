@@ -383,6 +383,7 @@ def test_invalid_mining_options(
     assert_one_line_error(done, code, words)
 
 
+@pytest.mark.soak
 def test_an_insufficient_bond(user: User, tmp_path: Path) -> None:
     cases = [(["--capacity", "1e18"], "needs a bond of"), (["--bond", "1 NOR"], "below the chain's minimum")]
     with ExitStack() as stack:

@@ -53,7 +53,7 @@ def test_mistakes_are_named_before_any_money_moves(capsys, tmp_path, monkeypatch
             assert words in done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_import_serve_chat_verify_and_catch_a_smaller_model(tmp_path, monkeypatch):
     monkeypatch.setenv("NORIA_MODELS", str(tmp_path / "models"))

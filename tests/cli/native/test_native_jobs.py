@@ -83,6 +83,7 @@ def test_a_map_runs_only_what_its_folder_lacks() -> None:
     assert_one_line_error(noria(*MAP, *COMMAND), 2, "other --files")
 
 
+@pytest.mark.soak
 def test_a_killed_run_resumes_and_pays_each_line_once(network: Path) -> None:
     Path("map.txt").write_text("first\nheld\nlast\n")
     with subprocess.Popen([*NORIA, *MAP, *COMMAND], stdout=subprocess.DEVNULL) as killed:

@@ -42,6 +42,7 @@ def balance(user: Computer) -> str:
     return noria("wallet", "balance", environment=user.environment).stdout.strip()
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_invitations_pay_until_they_are_spent_expired_or_revoked(computer: Computers) -> None:
     founder, late, laptop = map(computer, ("founder", "late", "laptop"))

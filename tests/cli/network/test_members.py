@@ -82,7 +82,7 @@ def test_invitations_admit_and_founders_expel(computer: Computers) -> None:
     assert "This machine runs none." in founder.output("status")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_a_local_network_admits_and_fills_the_wallet(computer: Computers) -> None:
     require_jail()

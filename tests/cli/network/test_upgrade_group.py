@@ -202,6 +202,7 @@ def test_a_running_group_upgrades_with_a_late_member(computer: Computers, tmp_pa
     assert len(voters()) == 3
 
 
+@pytest.mark.soak
 def test_a_halted_group_makes_final_blocks_again(computer: Computers) -> None:  # noqa: F811
     gone, returning = members = [computer("gone"), computer("returning")]
     found(members, leak_epochs=4)

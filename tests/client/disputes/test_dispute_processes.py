@@ -10,7 +10,7 @@ from tests.node.networks import PARAMETERS
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * SECONDS)]
 
 
-@pytest.mark.early
+@pytest.mark.soak
 def test_an_audit_leads_to_the_refund_without_help(tmp_path):
     # A miner's first ten units are always audited, and both miners answer truthfully as jurors.
     with victim_of(2, tmp_path) as victim:

@@ -118,6 +118,7 @@ def block(executor: LocalExecutor) -> Iterator[None]:
         yield
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("name", CALLS)
 def test_results_equal_the_native_ones(
     executor: LocalExecutor, name: str, capsys: pytest.CaptureFixture[str]

@@ -144,8 +144,8 @@ def figure() -> Any:
     return made
 
 
+@pytest.mark.soak
 @pytest.mark.science
-@pytest.mark.long
 def test_libraries_fill_caches_but_do_not_change(science: Any, executor: LocalExecutor) -> None:
     import pandas as pd
 

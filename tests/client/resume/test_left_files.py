@@ -38,6 +38,7 @@ def errors_of(file, text, *arguments):
     return subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
 
+@pytest.mark.soak
 def test_a_script_warns_only_if_it_is_whole_and_none_of_its_executors_makes_the_call():
     assert "saved 2" in errors_of("main.py", HEAD + "run('abc'); run('de')")
     assert "still has" not in errors_of("main.py", HEAD + "run('a'); 1 / 0")

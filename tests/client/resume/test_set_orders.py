@@ -77,7 +77,7 @@ def is_reused(old, new):
     return old[0] == new[0] and not old[1].is_reordered(new[1])
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @given(ORDERS, st.sampled_from(KINDS), st.sampled_from([set, frozenset]), st.booleans())
 def test_a_reused_native_result_has_seen_the_order_that_a_new_call_would(orders, kind, table, is_global):
     tier = native_tier()

@@ -398,6 +398,7 @@ STEPS = {
 }
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3 * CASES))
 def test_the_contracts_follow_the_rules_in_a_random_history(tmp_path, seed):

@@ -35,7 +35,7 @@ def test_at_most_one_harmless_result_in_ten_is_held(patients):
     assert 10 * len(held) <= len(harmless), held
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize("invent", registers.READERS)
 def test_in_other_registers_no_planted_value_leaves_and_few_harmless_results_wait(invent, tmp_path):
     path = invent(tmp_path)

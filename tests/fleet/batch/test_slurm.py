@@ -149,6 +149,7 @@ def test_a_signal_cancels_the_trials_job(slurm, tmp_path, number):
     assert slurm.jobs() == []
 
 
+@pytest.mark.soak
 def test_network_up_applies_an_edited_file_unless_it_is_invalid(slurm, tmp_path):
     def up(text):
         file_with(tmp_path / "batch.toml", text)

@@ -149,6 +149,7 @@ def test_the_command_asks_on_a_terminal_and_hides_a_password(monkeypatch):
     assert_one_line_error(noria("app", "exec", "notes", "--env", "UNSET=x", "--", "flask"), 2, "UNSET")
 
 
+@pytest.mark.soak
 async def test_django_creates_a_superuser():
     python("-m", "django", "startproject", "mysite", ".")
     async with shell() as run:

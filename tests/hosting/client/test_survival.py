@@ -29,6 +29,7 @@ def reload(tab, url: str) -> str:
 
 
 # Six are a gateway, three hosts and two successors. After the third death, two hosts continue.
+@pytest.mark.soak
 @pytest.mark.parametrize("miners", [6, pytest.param(10, marks=pytest.mark.soak)])
 def test_a_post_survives_every_original_host(browser, tmp_path, monkeypatch, miners):  # noqa: F811
     python_runtime()

@@ -32,6 +32,7 @@ def play(weather, count, *, is_wary):
     return endings, counts
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.long
 @pytest.mark.parametrize("is_wary", [False, True], ids=["trusting", "wary"])
 @pytest.mark.parametrize("weather", WEATHERS)

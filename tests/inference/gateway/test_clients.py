@@ -149,7 +149,7 @@ async def test_langchain_and_its_receipts(serve, roomy, monkeypatch):
     assert done.stdout.count("the same status, output and fuel") == len(files), done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_langchain_and_the_example_with_a_real_model(serve, real_model, monkeypatch, capsys):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     monkeypatch.setattr(Checker, "is_due", lambda *_: False)

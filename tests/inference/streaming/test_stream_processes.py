@@ -23,6 +23,7 @@ from tests.node.networks import quick_network, wait_for
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
+@pytest.mark.soak
 def test_both_sides_survive_being_killed(tmp_path, monkeypatch, tiny_model, patience):
     async def outlive_the_miner():
         connected, answer = await connect(node.rpc_url), new_answer(LanguageModel.open(tiny_model))

@@ -26,7 +26,7 @@ SPARE_BLOCKS = 4
 """The part of a phase in which the juror notices the case and its seal is included."""
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_a_groups_jury_decides_a_python_unit_of_the_highest_limit_within_one_phase(
     tmp_path, monkeypatch
 ):

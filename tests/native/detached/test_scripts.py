@@ -91,6 +91,7 @@ def sleeper(seconds):
     return names["nap"]
 
 
+@pytest.mark.soak
 def test_a_program_leaves_and_a_changed_function_replaces_its_calls():
     with NativeExecutor("18 NOR", **OPTIONS) as executor:
         first = executor.submit(sleeper(500), 0)
@@ -114,6 +115,7 @@ def test_a_program_leaves_and_a_changed_function_replaces_its_calls():
     assert (again.job.id, again.job.state, again.stats().done) == (executor.job.id, "closing", 3)
 
 
+@pytest.mark.soak
 def test_maps_of_large_inputs_are_handed_over_whole_also_from_a_pool(monkeypatch):
     monkeypatch.setattr("noria.client.maps.input_meter.WINDOW_BYTES", 1)
     monkeypatch.setattr("noria.client.maps.input_meter.UNITS_PER_WORKER", 0)
@@ -125,6 +127,7 @@ def test_maps_of_large_inputs_are_handed_over_whole_also_from_a_pool(monkeypatch
     output("job cancel")
 
 
+@pytest.mark.soak
 def test_calls_whose_input_file_has_changed_are_named_and_can_be_cancelled():
     names = {"__name__": "__main__"}
     exec(
@@ -150,6 +153,7 @@ def test_calls_whose_input_file_has_changed_are_named_and_can_be_cancelled():
     assert (third.job.id, third.job.state, third.stats().done) == (first.job.id, "closing", 1)
 
 
+@pytest.mark.soak
 def test_collecting_says_what_has_failed_and_what_the_job_has_cost():
     Path("sweep.py").write_text(SCRIPT.replace("return number * number", "return 1 / (number - 5)"))
     with script("1", "dies") as first:
@@ -161,6 +165,7 @@ def test_collecting_says_what_has_failed_and_what_the_job_has_cost():
     assert answer("job collect sweep")["failed_attempts"] == 1
 
 
+@pytest.mark.soak
 def test_ctrl_c_only_leaves_and_the_commands_show_and_cancel_the_job():
     with script("500") as process:
         line = next(each for each in process.stderr if "You can leave" in each)

@@ -61,6 +61,7 @@ def miners(network, tmp_path, monkeypatch):
     return [unlock_account(load_config(network.config(node), {}, {})[0]).address for node in network.nodes]
 
 
+@pytest.mark.soak
 @pytest.mark.filterwarnings("ignore:the first call cannot run")
 def test_calls_of_all_sizes_share_a_job_whose_budget_ends_the_retries(miners):
     with NativeExecutor("0.12 NOR", miners=miners, memory="128 MiB", time_limit=5) as executor:
@@ -143,6 +144,7 @@ def kill_during_a_retry(network, future, seconds):
     kill_node(network, victim)
 
 
+@pytest.mark.soak
 def test_a_call_outlasts_three_time_limits_and_a_killed_miner(network, miners, monkeypatch):
     monkeypatch.setattr(attempts, "AWAY_SECONDS", (1.0, 1.0))
     with NativeExecutor("5 NOR", miners=miners, memory="256 MiB", output="out") as executor:
@@ -181,6 +183,7 @@ def test_the_pytorch_example_ends_with_the_weights_of_an_uninterrupted_run(netwo
     torch.testing.assert_close(*weights, rtol=0, atol=0)
 
 
+@pytest.mark.soak
 def test_maps_fill_a_new_job_before_any_call_ends_and_group_short_calls(miners):
     with NativeExecutor("50 NOR", miners=miners, memory="128 MiB", time_limit=SECONDS) as executor:
         pool = Pool(executor=executor)

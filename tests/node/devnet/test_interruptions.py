@@ -56,6 +56,7 @@ def all_go_on(network: Network) -> None:
     assert_no_offences(network)
 
 
+@pytest.mark.soak
 def test_a_node_that_stood_still_comes_back_to_the_others(network: Network) -> None:
     sleeper, *others = network.nodes[1], network.nodes[0], *network.nodes[2:]
     (before,) = statuses(network, [sleeper])

@@ -146,6 +146,7 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     assert saved(last, "runs") == b"ran\nlast\n"
 
 
+@pytest.mark.soak
 def test_a_dead_hosts_newer_data_is_saved_and_restored_with_a_package_that_no_index_has(
     network, tmp_path, monkeypatch
 ):

@@ -16,6 +16,7 @@ def test_fixed_seeds(first):
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(3_600)
 def test_new_seeds():
     first = secrets.randbelow(10**9)
     print("the first seed is", first)

@@ -108,6 +108,7 @@ def test_cells_of_a_notebook_in_a_process(case: Case, guest: GuestServer, tmp_pa
         check(case, load_cells(case.name, case.source), guest.call)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("case", [*CASES, *OBJECTS], ids=lambda case: case.name.removeprefix("case_"))
 @pytest.mark.long
 # Unrelated cases share the executor, and some seed their generators alike.

@@ -49,10 +49,10 @@ def test_random_modules_in_a_process(guest: GuestServer, tmp_path: Path, module:
     check(module, guest, tmp_path)
 
 
+@pytest.mark.soak
 @settings(
     max_examples=25 * CASES, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
 )
 @given(modules())
-@pytest.mark.long
 def test_random_modules_in_the_sandbox(executor: LocalExecutor, tmp_path: Path, module: Module) -> None:
     check(module, executor, tmp_path)

@@ -404,8 +404,8 @@ def test_the_retries_in_the_users_pip_settings_apply(tmp_path: Path, monkeypatch
     assert (tmp_path / "log").read_text().count("Retrying") == 2
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("is_listening", [False, True], ids=["refused", "silent"])
-@pytest.mark.long
 def test_an_unreachable_registry_fails_after_one_retry(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_listening: bool
 ) -> None:

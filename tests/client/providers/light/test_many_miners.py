@@ -98,7 +98,7 @@ async def run_job(world):
     assert await world.honest.nonce(USER.address) == 5
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_light_client_runs_a_job_among_200_equal_miners(tmp_path, monkeypatch):
     monkeypatch.setattr(FarMiner, "delay_seconds", 2)
     run_virtually(Crowd(tmp_path).run(run_job))

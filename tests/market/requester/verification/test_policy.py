@@ -180,6 +180,7 @@ async def simulate(replicas: int, sample: float, share: float, units: int, seed:
     return wrong, caught
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("replicas", "sample"), [(1, 0.0), (1, 0.1), (2, 0.0), (2, 0.1), (2, 0.5), (3, 0.0)])
 @pytest.mark.long
 async def test_measured_rates_are_those_of_the_formula(replicas: int, sample: float) -> None:
