@@ -348,7 +348,7 @@ def test_a_column_is_named_like_the_argument_if_that_is_known(
     assert rows(tmp_path, "Learning Rate\n0.5\n", source=source) == [(2, {wanted: 0.5})]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(

@@ -58,7 +58,7 @@ def test_the_whole_matrix_has_no_fault(python, tier):
     assert_no_fault(python, tier, "--all")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_smallest_sample_has_each_value_of_each_axis():
     holders = [name for name, holder in HOLDERS.items() if holder.python <= sys.version_info]
     axes = [HOMES, holders, CHANGES, REACHES, STARTS, WAYS, PATHS, [NO_CALLEE, *callees(0)]]

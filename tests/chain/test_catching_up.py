@@ -19,7 +19,7 @@ from tests.virtual_time import run_virtually
 MARK = "noria.unsettled"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_killed_while_it_does_not_wait_for_the_disk_an_engine_has_every_block(tmp_path: Path) -> None:
     mined: Mined = []
     data_dir = tmp_path / "chain"

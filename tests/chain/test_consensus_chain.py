@@ -128,6 +128,7 @@ def test_certificates_show_real_work_and_are_run_again_by_everybody(tmp_path: Pa
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_transactions_are_mined_and_come_back_from_the_losing_side_of_a_partition(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -233,6 +234,7 @@ def test_a_block_that_comes_early_is_held_until_its_slot(tmp_path: Path) -> None
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_block_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

@@ -88,7 +88,7 @@ def test_a_node_computes_the_next_snapshot_when_an_epoch_begins(tmp_path):
     assert run_virtually(story()) == [2]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_three_hundred_miners_vote_in_turns_and_finalise(tmp_path):
     async def story():
         crowd = Crowd(

@@ -125,6 +125,7 @@ def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("as_segment", [False, True])
 def test_import_verifies_each_piece_of_evidence_once(tmp_path: Path, as_segment: bool) -> None:
     async def story() -> None:
@@ -314,6 +315,7 @@ def test_an_alarm_makes_a_node_look_that_would_not_have_looked(tmp_path: Path) -
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_machine_whose_engines_disagree_accuses_no_miner(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -367,6 +369,7 @@ def test_a_refuted_block_is_valid_for_ever_once_a_descendant_checkpoint_is_final
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("epoch", "slot"), [(1, 16), (2, 40)])
 def test_snapshots_of_all_nodes_are_the_same(tmp_path: Path, epoch: int, slot: int) -> None:
     async def story() -> None:

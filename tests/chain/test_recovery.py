@@ -140,6 +140,7 @@ def test_a_lost_engine_is_made_again_without_the_whole_chain_in_memory(
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_replay_from_genesis_reaches_the_same_state_at_every_block(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

@@ -145,6 +145,7 @@ def test_map_holds_no_results(executor: LocalExecutor) -> None:
             assert watch() is None
 
 
+@pytest.mark.long
 def test_few_calls_of_a_large_map_wait(own: LocalExecutor) -> None:
     results = own.map(tasks.spin, [1000] * 200)
     most = 0

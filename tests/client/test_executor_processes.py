@@ -26,6 +26,7 @@ def start(programs: list[Program], task: str) -> Program:
     return programs[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task", ["waits", "waits_outside"])
 def test_ctrl_c_ends_the_program_and_everything_that_it_started(started: list[Program], task: str) -> None:
     program = start(started, task)
@@ -49,6 +50,7 @@ def test_killed_programs_leave_nothing(started: list[Program]) -> None:
         assert_gone(worker)
 
 
+@pytest.mark.long
 def test_the_interpreter_ends_after_the_last_call_and_prints_nothing_of_its_own(
     started: list[Program],
 ) -> None:

@@ -109,7 +109,7 @@ def test_endless_printing_runs_out_of_fuel_and_keeps_the_beginning(executor: Loc
     assert len(note) < 1000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_recursion_and_memory_end_as_in_python(executor: LocalExecutor) -> None:
     nested, filled = executor.submit(tasks.nest, 0), executor.submit(tasks.fill)
     with pytest.raises(RecursionError):

@@ -24,6 +24,7 @@ def plain(monkeypatch, tmp_path):
         yield made
 
 
+@pytest.mark.long
 def test_a_missing_runtime_names_the_package_that_needs_it(plain):
     def total(n):
         return np.arange(n).sum()

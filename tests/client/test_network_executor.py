@@ -58,6 +58,7 @@ def own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[World]:
 # ---------------------------------------------------------------- as in the standard library
 
 
+@pytest.mark.long
 def test_map(shared: Executor) -> None:
     expected = list(map(pow, range(30), range(30)))
     assert list(shared.map(pow, range(30), range(30))) == expected
@@ -76,6 +77,7 @@ def test_exceptions_come_back_with_type_and_traceback(shared: Executor) -> None:
     assert future.log == "about to fail\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("chunksize", [None, 1])
 def test_map_raises_where_the_result_would_be(shared: Executor, chunksize: int | None) -> None:
     # Enough calls that the failing one is part of a chunk.

@@ -68,6 +68,7 @@ def site(tmp_path, monkeypatch):
         del sys.modules[name]
 
 
+@pytest.mark.long
 def test_a_package_finds_its_files_and_is_uploaded_once(site, monkeypatch):
     import shop
 

@@ -101,6 +101,7 @@ def uninformed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PoolExecution, "is_ready", is_ready)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("uninformed")
 @pytest.mark.parametrize(
     ("wages", "category", "text"),
@@ -189,6 +190,7 @@ def test_a_raised_fuel_limit_warns_once_of_other_random_numbers(opened: Opened) 
     assert draws(fuel_limit=10**10) == draws(fuel_limit=10**10)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [UnrepeatableRandomNumbers, UnitsWithoutWeight])
 def test_a_warning_that_is_an_error_fails_every_long_call(opened: Opened, kind: type[Warning]) -> None:
     with opened(LONG_DRAW, is_pinned=kind is UnitsWithoutWeight) as made:

@@ -88,6 +88,7 @@ def from_float(value):
     return first, random.random(), random.Random(value).random()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runtime", ["python", pytest.param("python-science", marks=pytest.mark.science)])
 def test_a_float_seeds_the_native_stream(runtime, request):
     if runtime != "python":

@@ -180,6 +180,7 @@ def test_queued_calls_count_shared_data_once(plain, monkeypatch):
     assert made._job_thread._queue._waiting_bytes == 0
 
 
+@pytest.mark.long
 def test_a_job_keeps_its_first_runtime(plain):
     with executor(runtime=None) as made:
         with pytest.raises(ProgramUnknown, match="--science"):

@@ -31,6 +31,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.long
 def test_the_whole_chain_is_executed_again(stored: Path) -> None:
     blocks, state = reading.blocks(stored), reading.state(stored)
     height, _, state_root, _ = blocks["blocks"][-1]

@@ -34,6 +34,7 @@ def stored(tmp_path_factory):
     return folder
 
 
+@pytest.mark.long
 def test_the_whole_chain_is_executed_again(stored):
     blocks, state = reading.blocks(stored), reading.state(stored)
     height, _, state_root, _ = blocks["blocks"][-1]

@@ -16,6 +16,7 @@ from noria.work.preludes import file_setup, objects, patch_code, streams
 from noria.work.preludes.results_text import results_text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("helper", "digest"),
     [

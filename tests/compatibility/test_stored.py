@@ -45,12 +45,13 @@ def stored(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", FORMATS)
 def test_the_same_is_found_in_it(stored: Path, found: dict[str, Any], name: str) -> None:
     assert json.loads(json.dumps(FORMATS[name](stored))) == found[name]
 
 
+@pytest.mark.long
 async def test_a_miner_goes_on_with_its_folder(stored: Path, found: dict[str, Any], tmp_path: Path) -> None:
     network = load_network(shutil.copytree(stored / NETWORK, tmp_path / "network"))
     config, _ = load_config(network.config(network.nodes[0]), {}, {})
@@ -63,6 +64,7 @@ async def test_a_miner_goes_on_with_its_folder(stored: Path, found: dict[str, An
     assert int(final["number"], 16) >= 16
 
 
+@pytest.mark.long
 def test_a_map_goes_on_with_the_results_of_the_release(stored: Path) -> None:
     folder = stored / USER
     results = folder / "results.jsonl"

@@ -104,6 +104,7 @@ def test_a_calm_network_finalises_every_epoch_and_shares_blocks_by_weight() -> N
         assert abs(won[number] - slots * chance) <= 4 * sqrt(slots * chance * (1 - chance))
 
 
+@pytest.mark.long
 def test_every_checkpoint_is_final_within_three_epochs() -> None:
     simulation = Simulation(Plan(4, 40, seed=3))
     behind: list[int] = []
@@ -326,6 +327,7 @@ def halves(nodes: int, first: int, start: int, end: int) -> Weather:
     return Weather(partitions=(Partition(start, end, groups),))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "epochs"),
     [
@@ -360,6 +362,7 @@ def test_nodes_stop_and_start_at_any_time_and_sign_nothing_twice() -> None:
     assert not simulation.evidence_seen
 
 
+@pytest.mark.long
 def test_inactive_weight_stops_finality_only_for_leak_epochs() -> None:
     leaky = replace(DEVNET, leak_epochs=4)
     plan = Plan(10, 14, seed=14, byzantine=dict.fromkeys(range(4), Silent()), parameters=leaky)

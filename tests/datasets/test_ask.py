@@ -114,6 +114,7 @@ def desk(url, tmp_path, capsys):
     return Desk(url, tmp_path, capsys)
 
 
+@pytest.mark.long
 def test_an_answer_is_paid_once_and_printed_again_for_free(desk):
     first = desk.ask()
     assert (first.returncode, first.stdout) == (6, "")
@@ -210,6 +211,7 @@ def test_a_reorganisation_neither_costs_twice_nor_hides_an_answer(desk):
     assert (desk.ask("--again").stdout, desk.spent()) == ("7\n", 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("reply", "code", "words", "spent"),
     [

@@ -90,6 +90,7 @@ def study(url, tmp_path, capsys):
     return Study(url, tmp_path, capsys)
 
 
+@pytest.mark.long
 def test_the_results_come_by_owner_and_only_all_together(study):
     north, south, west = study.owners
     first = study.ask()
@@ -148,6 +149,7 @@ def test_no_data_set_counts_twice_and_equal_names_stay_apart(study):
     assert json.loads(study.ask().stdout) == {f"north@{north.address}": 0, f"north@{namesake.address}": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("outcome", "code", "spent"), [("failed", 3, 15), ("refused", 4, 10), ("expired", 5, 10)]
 )

@@ -51,7 +51,7 @@ def test_a_picture_does_not_depend_on_its_tiles(column: int, row: int) -> None:
     assert part == whole.crop((column, row, 24, 18)).tobytes()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_sandbox_gives_the_picture_and_each_tile_may_win_a_block() -> None:
     runtime = python_runtime()
     scene = wheel()

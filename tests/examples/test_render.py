@@ -96,7 +96,7 @@ def test_the_native_build_gives_the_same_pixels(native: Path, sandbox: Sandbox) 
     assert done.stdout == render(SMALL, sandbox, 2, quiet=True).image.tobytes()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["baseline", "pulley", "wasmi"])
 def test_other_engines_give_the_same_outcome(tracer: Program, cache: Path, engine: str) -> None:
     data = SMALL.encode(Tile(24, 10, 8, 6))

@@ -79,11 +79,7 @@ def shared_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[M
 @pytest.mark.usefixtures("machines_are_possible")
 @pytest.mark.parametrize(
     "page",
-    [
-        pytest.param(page, marks=marks_of(page))
-        for page in PAGES
-        if page not in {*CANNOT_RUN, *RUN_ELSEWHERE}
-    ],
+    [pytest.param(page, marks=marks_of(page)) for page in PAGES if page not in {*CANNOT_RUN, *RUN_ELSEWHERE}],
 )
 def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     text = (REPOSITORY / page).read_text()

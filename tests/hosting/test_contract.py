@@ -348,6 +348,7 @@ async def test_a_bucket_refills_at_the_rate_of_use_and_a_successor_inherits_it(c
     assert (await collect(chain, app, app.hosts[2], FLOOD))[1] == USE // 3
 
 
+@pytest.mark.long
 async def test_a_flood_freezes_no_sooner_than_promised_and_leaves_seven_days_of_rent(chain):
     app = await chain.open(budget=40 * NOR)
     freezes, deleted = app.dates(opened := chain.now())

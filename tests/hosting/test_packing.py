@@ -65,6 +65,7 @@ def test_the_entry_is_found(files: dict[str, str], target: str, entry: str) -> N
     assert Settings.of(packed.version, packed.read) == Settings("python", entry)
 
 
+@pytest.mark.long
 def test_a_script_takes_only_what_it_uses_and_says_so() -> None:
     sent = {"app.py": "import a", "a.py": "from b.c import d", "b/c.py": "", "templates/t.html": ""}
     write(sent | {"diary.txt": "", "other.py": "", ".env": "", "templates/.secret": ""})
@@ -182,6 +183,7 @@ def test_any_file_of_requirements_is_read(words: list[str]) -> None:
     assert declared(Path()).requirements[0].name == "first"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("files", "reason"),
     [

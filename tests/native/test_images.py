@@ -514,6 +514,7 @@ def test_a_package_has_one_version():
         NativeExecutor.local(packages=["numpy==1.0", "numpy==2.0"])
 
 
+@pytest.mark.long
 def test_a_package_from_a_target_folder_works_without_warnings(script, tmp_path):
     for folder in (tmp_path / "vendor", tmp_path):
         (info := folder / "gauge-1.0.dist-info").mkdir(parents=True)
@@ -531,6 +532,7 @@ def test_a_package_from_a_target_folder_works_without_warnings(script, tmp_path)
     script(text, vendor__gauge__init="from gauge import units\nunits.register(3)", vendor__gauge__units=units)
 
 
+@pytest.mark.long
 def test_only_a_fixed_seed_of_the_initializer_warns(script):
     text = """
         import random

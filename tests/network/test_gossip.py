@@ -25,7 +25,7 @@ from tests.network.settings import (
 pytestmark = pytest.mark.timeout(180)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_message_reaches_every_process_and_each_once() -> None:
     async with nodes(6) as running:
         for author in (running[0], running[3]):
@@ -39,7 +39,7 @@ async def test_a_message_reaches_every_process_and_each_once() -> None:
         assert not any(node.heard("from") for node in running)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_rejected_and_ignored_messages_are_not_forwarded() -> None:
     async with nodes(4) as (hub, author, *others):
         await author.publish("blocks", "bad")
@@ -56,7 +56,7 @@ async def test_rejected_and_ignored_messages_are_not_forwarded() -> None:
         assert (await hub.ask("statistics", answer="statistics"))["messages_rejected"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_repeated_invalid_messages_ban_the_sender() -> None:
     async with nodes(3) as (hub, attacker, honest):
         for number in range(20):
@@ -74,7 +74,7 @@ async def test_repeated_invalid_messages_ban_the_sender() -> None:
         assert not honest.heard("bad")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_stopped_process_blocks_no_peer_and_is_not_banned() -> None:
     async with nodes(4) as (hub, stopped, author, listener):
         stopped.signal(signal.SIGSTOP)

@@ -44,12 +44,14 @@ def refused(network: Network, *flags: str) -> str:
     return lines[0]
 
 
+@pytest.mark.long
 def test_ports_that_are_taken(network: Network, taken: int) -> None:
     assert f"127.0.0.1:{taken}: the port is taken" in refused(network, "--rpc-port", str(taken))
     peers = refused(network, "--listen", f"/ip4/127.0.0.1/tcp/{taken}")
     assert f"/ip4/127.0.0.1/tcp/{taken}" in peers
 
 
+@pytest.mark.long
 def test_keys_that_are_not_the_miners(network: Network, tmp_path: Path) -> None:
     password = (network.folder / "password").read_text().strip()
     other = tmp_path / "other.json"

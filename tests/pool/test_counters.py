@@ -52,7 +52,7 @@ def test_a_global_that_carries_nothing_into_later_results_is_no_counter(function
     assert RestartedCounters(None, is_native=False).find(function) == ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_second_unit_of_a_single_process_warns():
     with Pool(1, reset, local=True, runtime=python_runtime()) as pool:
         assert pool.map(running, [1, 1], 2) == [(1, 1), (1, 2)]

@@ -292,6 +292,7 @@ def test_a_finished_map_holds_neither_its_items_nor_its_results(pool):
     assert [reference() for reference in references] == [None] * 6
 
 
+@pytest.mark.long
 def test_a_paid_map_stops_at_its_first_error(tmp_path):
     with constructor("network", tmp_path) as create, create() as pool, pytest.raises(ZeroDivisionError):
         pool.map_async(endless_at_zero, [1, 0], chunksize=1).get(PATIENCE)
@@ -337,6 +338,7 @@ def test_a_script_exits_in_the_middle_of_an_endless_map(tmp_path):
 # ---------------------------------------------------------------- options
 
 
+@pytest.mark.long
 def test_a_second_run_reuses_its_results(tmp_path):
     units = []
     for _ in range(2):
@@ -375,6 +377,7 @@ def test_an_executor_keeps_its_own_options(executor):
 # ---------------------------------------------------------------- differences
 
 
+@pytest.mark.long
 def test_only_a_strangers_object_stays_closed_and_a_warning_says_so(tmp_path):
     with constructor("local", tmp_path) as create, create() as pool:
         assert not isinstance(pool.apply(closed_object), Remote)
@@ -394,6 +397,7 @@ def reads_everything(x):
     return rate * table[0] * toolbox.factor * tasks.multiply(x, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "change"),
     [

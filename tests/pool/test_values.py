@@ -159,6 +159,7 @@ def check_repetitions(pool, chunksize):
         assert result["set"] == {node}
 
 
+@pytest.mark.long
 def test_an_object_that_occurs_twice_in_one_result_stays_one(pool):
     for chunksize in None, 1, 2:
         check_repetitions(pool, chunksize)
@@ -166,6 +167,7 @@ def test_an_object_that_occurs_twice_in_one_result_stays_one(pool):
     assert first[0] is first[1] is not second[0] is second[1]
 
 
+@pytest.mark.long
 def test_hooks_run_where_a_process_pool_runs_them(pool):
     with multiprocessing.get_context("fork").Pool(1) as standard:
         expected = hooks_seen(standard)
@@ -177,6 +179,7 @@ def test_the_sandbox_runs_no_hook_for_what_a_fork_inherits():
         assert pool.apply(inherited) == pool.apply(kept) == {"big": 1}
 
 
+@pytest.mark.long
 def test_only_cycles_and_hooks_need_trust(create):
     with create(trust_results=False) as pool:
         first, second = pool.apply(chain, (0,))

@@ -43,7 +43,7 @@ def linux_only(source: str) -> list[str]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_the_system_package_and_code_for_linux_name_what_macos_lacks():
     files = {path.relative_to(SOURCE).as_posix(): path for path in SOURCE.rglob("*.py")}
     texts = {name: path.read_text() for name, path in files.items() if not ALLOWED.match(name)}

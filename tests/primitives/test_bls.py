@@ -19,7 +19,7 @@ KEY = BlsSecretKey.from_seed(bytes(range(32)))
 INFINITY = b"\xc0"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "message"), [(bytes(32), b""), (b"\xff" * 32, b"Noria"), (bytes(range(100)), bytes(1000))]
 )
@@ -32,7 +32,7 @@ def test_keys_and_signatures_are_those_of_an_independent_library(seed: bytes, me
     assert bls_verify(key.public_key, message, key.sign(message))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_independent_library_verifies_our_signatures() -> None:
     signature = KEY.sign(b"Noria")
     assert Oracle.Verify(KEY.public_key, b"Noria", signature)
@@ -147,7 +147,7 @@ KEYS = [BlsSecretKey.from_seed(bytes([number]) * 32) for number in range(4)]
 PUBLIC_KEYS = [key.public_key for key in KEYS]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_sum_of_signatures_is_that_of_an_independent_library() -> None:
     signatures = [key.sign(b"m") for key in KEYS]
     total = bls_aggregate(signatures)

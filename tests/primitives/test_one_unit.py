@@ -16,7 +16,7 @@ def test_small_and_large_sums_are_both_in_nor() -> None:
     assert exact_amount(654_321 * 10**9) == "0.000654321 NOR"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_sentence_lets_one_of_several_amounts_choose_its_unit() -> None:
     mixed, sentences = [], 0
     for file in Path(noria.__file__).parent.rglob("*.py"):

@@ -28,7 +28,7 @@ def nested(depth: int) -> RlpItem:
     return item
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(items)
 def test_items_round_trip(item: RlpItem) -> None:
     assert rlp.decode(rlp.encode(item)) == item

@@ -171,7 +171,7 @@ async def test_bad_dumps_change_nothing(rpc, monkeypatch, dump, words):
     assert (await account(rpc, OTHER), rpc.chain.head.number) == (["0x0", "0x0", "0x", 0], 0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_mutated_dumps_load_or_are_refused(rpc):
     source = random.Random(0)
     entry = {"nonce": 1, "balance": "0x5", "code": "0x00", "storage": {"0x1": "0x2"}}

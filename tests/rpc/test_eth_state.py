@@ -200,7 +200,7 @@ async def test_gas_cap(serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[D
         assert failure.message == "gas required exceeds allowance (1000000)"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_call_past_the_time_limit(
     serve: Serve, rpc: Rpc, chain: DevChain, dev_keys: list[DevAccount]
 ) -> None:

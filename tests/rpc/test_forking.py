@@ -267,6 +267,7 @@ async def test_refusals_at_the_start(origin, tmp_path):
         await DevNode(DevConfig(fork_url=origin.url, fork_block_number=1)).start()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "newest"), [(1, 3), (3, 3), (2, 5), (3, 5), (5, 5), (99, 4), (2, 2)])
 async def test_a_fee_history_crosses_the_fork(origin, fork, count, newest):
     for node in (origin, fork):
@@ -381,6 +382,7 @@ def refuse():
     raise UpstreamFailure("the provider fails")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", ["plain", "unsigned", "sync", "raw", "raw sync", "batch", "timer", "reorg"])
 async def test_a_send_that_failed_is_never_mined(fork, obstacle, alice, path):
     payment = {"from": alice, "to": WHALE, "value": "0x1", "gas": "0x5208"}

@@ -118,7 +118,7 @@ async def test_random_bytes_to_the_port(serve: Serve, chain: DevChain, http: Any
         assert await Rpc(server.http_url, http, chain)("eth_chainId") == "0x4e4f52"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_calls(rpc: Rpc, seed: int) -> None:
     source = random.Random(seed)
@@ -145,7 +145,7 @@ async def test_random_calls(rpc: Rpc, seed: int) -> None:
     assert not [entry for entry in logged if entry["event"] == "rpc_method_failed"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("method", sorted(SIGNED))
 async def test_random_calls_that_sign(rpc: Rpc, method: str) -> None:
     seconds: list[Any] = [None, "0x12", {}, [[]]]

@@ -8,7 +8,7 @@ OLDEST_BLOCKHASH = "0x6101004303405f5260205ff3"
 """Returns ``blockhash(number - 256)``."""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_removed_history_is_named_and_the_rest_is_unchanged(rpc: Rpc, alice: str) -> None:
     sender, sent = alice, []
     for _ in range(2):

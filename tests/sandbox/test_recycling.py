@@ -50,7 +50,7 @@ def litter(count: int) -> tuple[bool, int]:
     return was_used, id(sys.litter)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("runtime", ["python", pytest.param("python-science", marks=pytest.mark.science)])
 def test_python_units_do_not_depend_on_their_predecessors(
     runtime: str, request: pytest.FixtureRequest

@@ -46,7 +46,7 @@ def test_every_sequence_of_three_actions(sandboxes):
         assert len(checked_parts(program, b"")) == streamed.count("write"), actions
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_answer_can_be_cancelled_after_each_token_on_every_engine(sandboxes, tiny_model):
     given = LocalPrompt("tiny", "Hello", max_tokens=4).unit.input
     programs = [sandbox.load(tiny_model.module(), blobs=tiny_model.folder) for sandbox in sandboxes]

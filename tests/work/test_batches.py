@@ -84,8 +84,8 @@ def test_every_receipt_proves_itself(fuels: list[tuple[int, bool]], first_index:
         weight_before += claim.weight
 
 
+@pytest.mark.long
 @given(fuel_lists, st.data())
-@pytest.mark.slow
 def test_a_weight_offset_names_the_receipt_that_a_linear_scan_finds(
     fuels: list[tuple[int, bool]], data: st.DataObject
 ) -> None:
@@ -105,7 +105,7 @@ def test_a_weight_offset_names_the_receipt_that_a_linear_scan_finds(
         assert verify_draw(batch.commitment, proof, offset).position == expected
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 3), st.booleans()), min_size=1, max_size=20))
 def test_an_offset_is_proven_by_exactly_one_receipt(fuels: list[tuple[int, bool]]) -> None:
     batch = build_batch(claims(fuels))

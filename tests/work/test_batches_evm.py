@@ -59,9 +59,9 @@ def contract(engine: Engine, code: str) -> Contract:
     return Contract(engine, code)
 
 
+@pytest.mark.long
 @given(program=hashes, input_id=hashes, fuel_limit=WORDS)
 @SHARED_ENGINE
-@pytest.mark.slow
 def test_units(contract: Contract, program: Any, input_id: Any, fuel_limit: int) -> None:
     result = contract.run("unit_id(bytes32,bytes32,uint64)", program, input_id, fuel_limit)
     assert result.output == unit_id(ProgramId(program), BlobId(input_id), fuel_limit)

@@ -59,6 +59,7 @@ def test_a_version_that_is_invalid_today_allows_any():
 WORDS = [*"a[];()'\" @\\\0", "==", "~=", "1.*", " in ", " or ", "extra", "extras", "os_name", "(" * 900]
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from(WORDS)))
 def test_any_line_is_a_requirement_or_none(words):
     if requirement := parse("a;" + "".join(words)) or parse("a" + "".join(words)):

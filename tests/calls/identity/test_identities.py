@@ -76,6 +76,7 @@ def install(site, name, version, metadata=""):
     (info / "INSTALLER").write_text("pip\n")
 
 
+@pytest.mark.long
 @on_both_tiers
 def test_two_values_have_one_key_exactly_if_they_are_the_same(tier):
     identity = identities(tier).of(repr)
@@ -103,6 +104,7 @@ def test_names_and_order_of_arguments_count(tier):
     assert len({identity.call(*call)[0] for call in calls}) == len(calls)
 
 
+@pytest.mark.long
 @on_both_tiers
 def test_earlier_functions_and_items_do_not_count(tier, lab):
     items = [1, lab.Point(), np.ones(3), lab.shifted, np.float64(1), 2, lab.Point()]
@@ -214,6 +216,7 @@ def test_an_optional_package_counts_if_the_scripts_text_decides_its_use(lab, tmp
     assert changes("import os, json\nsweep()\nimport beta") == []
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("optional_beta")
 @pytest.mark.parametrize(("was_loaded", "word"), [(False, "without"), (True, "with")])
 def test_a_miners_result_warns_if_an_optional_package_has_come_or_gone(lab, monkeypatch, was_loaded, word):

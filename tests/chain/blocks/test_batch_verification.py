@@ -135,7 +135,7 @@ async def taken(chain: ConsensusChain, verifier: BatchVerifier, line: list[Recei
     return findings
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path, blocks: list[bytes]) -> None:
     async def story() -> None:
         late, counting, verifier, chain = await prepared(tmp_path)

@@ -89,7 +89,7 @@ def frozen_heap() -> Iterator[None]:
         gc.unfreeze()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("frozen_heap")
 @pytest.mark.parametrize("lost", [False, True])
 def test_a_node_that_starts_has_few_blocks_in_memory_at_once(

@@ -20,7 +20,7 @@ WINDOW_BLOCKS = HUB.window_seconds // HUB.block_seconds
 HALT_BLOCKS = 2 * HUB.force_seconds // HUB.block_seconds
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("is_alive", [True, False])
 async def test_leaving_waits_for_the_blocks_of_each_period(tmp_path, monkeypatch, is_alive):
     monkeypatch.setattr(sequencer, "ANSWER_SECONDS", 120)

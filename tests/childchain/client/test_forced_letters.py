@@ -39,6 +39,7 @@ async def new_token(shop, alice) -> bytes:
     return send_token_call(1, create_address(alice.address, nonce), FRIEND, 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_arrived", [True, False], ids=["arrived", "in the inbox"])
 @pytest.mark.parametrize("make", [largest_message, new_token])
 async def test_a_forced_delivery_fits_its_first_room(with_portal, shop, alice, make, has_arrived):

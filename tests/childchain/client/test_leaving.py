@@ -144,6 +144,7 @@ async def test_a_reorganisation_drops_the_forced_withdrawal(shop, alice):
     assert alice.log.count("forcing the transaction") == 2
 
 
+@pytest.mark.long
 async def test_users_leave_at_once(shop):
     users = [await shop.user(number, number * NOR) for number in range(1, 6)]
     shop.turn = None

@@ -92,7 +92,7 @@ def extend(child, before, plan):
     return block, entries[: len(block.entries)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=60 * CASES)
 @given(chain=st.lists(plans, min_size=1, max_size=4))
 def test_any_chain_is_provable_and_conserves_money(child, chain):

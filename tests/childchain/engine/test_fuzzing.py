@@ -123,6 +123,7 @@ def invent(random, model):
     return proof.with_previous(**{random.choice(["number", "gas_used", "time"]): number()})
 
 
+@pytest.mark.long
 def test_an_invented_state_never_causes_a_panic(child, capfd):
     random, model = Random(2), child.proof(child.build())
     seen = Counter()

@@ -53,6 +53,7 @@ async def sit_out(world, follower, wait_of, index):
     return steps
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", FRAUDS)
 async def test_a_watcher_removes_a_thief_and_is_paid(world, kind):
     loot = await world.operator.steal(kind, PAYEE, 10 * NOR)
@@ -154,6 +155,7 @@ async def test_a_watcher_without_money_says_so_and_challenges_once_it_has_some(w
     assert (await read_open_challenges(world.access, loot.batch.hash), watcher.problem) == (1, None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [40, pytest.param(1_000, marks=pytest.mark.soak)])
 async def test_the_operator_proves_at_once_in_the_order_of_deadlines(world, count):
     batch = await world.operator.commit([world.withdrawal()], blocks=count)

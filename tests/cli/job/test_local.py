@@ -24,6 +24,7 @@ def folder(tmp_path, monkeypatch):
     Path("b").write_text("same")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("runtime")
 def test_a_script_writes_its_records_and_names_the_unused_options():
     done = noria(*RUN, "square.py", "--map", "lines.jsonl", "--budget", "1 NOR", "--replicas", "3")
@@ -51,6 +52,7 @@ def test_what_only_miners_give_is_refused(option):
     assert not Path("other").exists()
 
 
+@pytest.mark.long
 def test_a_command_runs_in_the_jail_and_resumes():
     require_jail()
     options = ("--native", "--files", "a", "--output-dir", "out", "--map", "lines.jsonl")

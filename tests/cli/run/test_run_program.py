@@ -93,6 +93,7 @@ def test_a_program_that_fails_leaves_the_output_file_alone(
     assert [path.name for path in tmp_path.iterdir()] == ["out"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "stdin", "code", "words"),
     [

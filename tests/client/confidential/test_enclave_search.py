@@ -69,6 +69,7 @@ def choose(world, rule=SIMULATED, warn=print, **options):
     return {number for number in range(10) if address(number) in chosen}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [

@@ -104,6 +104,7 @@ def executor(request: pytest.FixtureRequest) -> Iterator[Any]:
 # ---------------------------------------------------------------- values
 
 
+@pytest.mark.long
 def test_futures_stand_for_their_values(executor: Any) -> None:
     one, two = executor.submit(abs, -1), executor.submit(abs, -2)
     three = executor.submit(add, one, two)
@@ -345,6 +346,7 @@ def test_a_full_queue_only_delays_dependants() -> None:
 # ---------------------------------------------------------------- the end
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("waits", [True, False])
 def test_shutdown_lets_dependants_finish(executor: Any, waits: bool) -> None:
     last = executor.submit(abs, 0)
@@ -445,6 +447,7 @@ def test_a_future_in_another_place_is_refused(local: Any, place: Callable[[Any],
             local.submit(tasks.collect, place(future), *others)
 
 
+@pytest.mark.long
 def test_futures_in_a_function_or_a_map_are_refused(executor: Any) -> None:
     future = executor.submit(int)
     with pytest.raises(CannotTravel, match=r"future.*only in the arguments of submit"):
@@ -471,6 +474,7 @@ def test_large_plain_data_waits_beside_an_object(local: Any) -> None:
     assert [future.result(PATIENCE) for future in futures] == [(17 << 20, 1, 2)] * 2
 
 
+@pytest.mark.long
 def test_other_arguments_that_are_too_large_to_wait_are_refused_at_once(local: Any) -> None:
     first, data = local.submit(int), bytes(17 << 20)
     assert local.submit(lambda _, data: len(data), first, data).result(PATIENCE) == len(data)

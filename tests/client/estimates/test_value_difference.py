@@ -140,8 +140,8 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(VALUES, VALUES)
-@pytest.mark.slow
 def test_only_equal_values_are_equal(first: object, second: object) -> None:
     assert first_mismatch(first, first) is None
     assert first_mismatch([first, [first]], [first, [first]]) is None

@@ -81,6 +81,7 @@ def through_a_file(text):
         return read(write(f"{folder}/a", text))
 
 
+@pytest.mark.long
 def test_files_travel_in_both_directions(make, tmp_path):
     with make(files=["data"], output="results") as made:
         assert list(made.map(read, ["data/b é.txt", tmp_path / "outside.txt"], chunksize=2)) == [
@@ -103,6 +104,7 @@ def test_files_travel_in_both_directions(make, tmp_path):
     assert sorted(map(read, Path("results/data").iterdir())) == ["changed by a call", "edited"]
 
 
+@pytest.mark.long
 def test_scratch_space_costs_one_failed_attempt(make):
     with make() as made:
         first = made.submit(through_a_file, "a")
@@ -191,6 +193,7 @@ def test_a_file_that_changes_before_its_call_is_named(monkeypatch):
         assert made.submit(read, A).result(PATIENCE) == "ONE"
 
 
+@pytest.mark.long
 def test_the_second_attempt_has_an_ordinary_disk_and_can_return_a_path(make):
     def explore():
         Path("a/b").mkdir(parents=True)

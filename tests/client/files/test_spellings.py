@@ -66,7 +66,7 @@ def unsuffixed(path):
     return "/".join(name.partition(".")[0] for name in path.split("/"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(results=st.lists(RESULTS, min_size=1, max_size=3))
 def test_each_file_keeps_its_spelling_or_the_call_says_so(disk, results):

@@ -73,6 +73,7 @@ def test_one_job_and_threads_stay_on_this_machine(local: LocalExecutor, settings
     assert Parallel(**settings)([delayed(platform)()]) == [sys.platform]
 
 
+@pytest.mark.long
 def test_short_tasks_share_units(local: LocalExecutor) -> None:
     before = local.stats().units
     assert Parallel()(doubles(1_000)) == list(range(0, 2_000, 2))
@@ -88,7 +89,7 @@ def test_a_batch_mixes_functions(local: LocalExecutor) -> None:
     assert Parallel(batch_size=3, pre_dispatch="all")(mixed) == [2, 3, "A"] * 2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_batch_that_is_too_large_is_split(local: LocalExecutor) -> None:
     data = [bytes(33 << 20), b"x" * (33 << 20), b"", b""]
     assert Parallel(batch_size=2)(map(delayed(len), data)) == [33 << 20, 33 << 20, 0, 0]

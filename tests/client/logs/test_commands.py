@@ -68,7 +68,7 @@ def test_lines_that_cannot_be_stored_leave_a_marked_gap(journal, tmp_path):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["script", "program", "command"])
 def test_job_run_shows_a_line_once_with_its_label(tmp_path, kind):
     lines = file_with(tmp_path / "in.jsonl", "4711\n")

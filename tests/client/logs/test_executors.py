@@ -58,6 +58,7 @@ def make(request):
     return LocalExecutor
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("logs", [True, False])
 def test_a_running_call_shows_its_line_and_keeps_it_when_stopped(make, logs, capsys):
     with make(1, logs=logs) as executor:

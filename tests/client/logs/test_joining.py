@@ -37,6 +37,7 @@ def line_of(note):
     return note.decode().strip()
 
 
+@pytest.mark.long
 @given(
     st.lists(st.text("aß€𝄞<& ", max_size=6), min_size=1),
     st.lists(st.tuples(st.sampled_from("AB"), st.integers(0, 9))),

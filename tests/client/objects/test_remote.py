@@ -56,6 +56,7 @@ def ledger(executor: LocalExecutor) -> Any:
         return closed.submit(Ledger, 1, 2, 3).result()
 
 
+@pytest.mark.long
 def test_attributes_calls_and_protocols_run_in_the_sandbox(ledger: Any) -> None:
     assert re.fullmatch(r"<Remote Ledger, \d+ bytes>", repr(ledger))
     assert (ledger.entries, ledger.read("4 5", name=2)) == ([1, 2, 3], [8, 10])

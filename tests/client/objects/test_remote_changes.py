@@ -72,6 +72,7 @@ def restless(executor: LocalExecutor) -> Any:
     return executor.submit(Restless).result()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("use", [lambda one: one["b"], list, lambda one: -one, lambda one: one.ticket])
 def test_every_kind_of_use_is_checked(restless: Any, use: Any) -> None:
     use(native := Restless())
@@ -80,6 +81,7 @@ def test_every_kind_of_use_is_checked(restless: Any, use: Any) -> None:
         use(restless)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "part",
     [

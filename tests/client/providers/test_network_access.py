@@ -207,7 +207,7 @@ def test_reported_nodes_follow_known_ones_and_must_be_other_machines() -> None:
     assert merge_nodes([first, gone, known], reported, first) == (first, known, new, gone)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     st.lists(
         st.text()

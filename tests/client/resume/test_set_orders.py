@@ -89,7 +89,7 @@ def test_a_reused_native_result_has_seen_the_order_that_a_new_call_would(orders,
         assert list(old) != list(new)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(ORDERS, st.sampled_from([int, float, str, Cell]))
 def test_the_sandbox_gets_one_order_for_equal_sets(orders, kind):
     captured = identities("sandbox").of(listed)._captured

@@ -26,6 +26,7 @@ def call(item): return item[0]()
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("chunksize", [1, 2])
 def test_only_the_last_items_read_the_callers_thread(chunksize, sandbox, load):
     study = load(STUDY)

@@ -41,6 +41,7 @@ WARNED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("text", "pattern"), WARNED.items(), ids=range(len(WARNED)))
 def test_a_warning_names_what_stayed_behind(text, pattern, sandbox, load, monkeypatch):
     monkeypatch.setenv("STUDY_LEVEL", "secret value")
@@ -181,6 +182,7 @@ UNDATED = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("body", DATED + UNDATED)
 def test_only_the_clocks_absolute_value_warns(body, load):
     study = load(CLOCKS.format(body))

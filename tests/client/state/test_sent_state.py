@@ -344,6 +344,7 @@ LAB = {
 }
 
 
+@pytest.mark.long
 def test_a_named_package_keeps_its_state_and_its_files(load):
     study = load(
         """
@@ -384,6 +385,7 @@ def test_a_method_that_no_code_names_does_not_bring_the_command_line(sandbox, lo
         sandbox.submit(study.hidden, options).result()
 
 
+@pytest.mark.long
 def test_a_whole_package_does_not_bring_a_secret(load, monkeypatch):
     monkeypatch.setenv("LAB_TOKEN", "open sesame")
     files = {"lab/__init__.py": "import os\nTOKEN = os.getenv('LAB_TOKEN')\nRATE = 2"}

@@ -107,7 +107,7 @@ def test_real_names_in_another_order_are_refused(check):
         check(to_csv(data), to_csv(sample))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_very_wide_table_tells_copies_from_chance(check):
     chance = random.Random(1)
     header = [f"gene{number}" for number in range(1_500)]

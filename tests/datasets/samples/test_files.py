@@ -34,6 +34,7 @@ FORMS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
 def test_the_sample_contains_real_records(check, form):
     for data in (*(write(REAL) for write in FORMS.values()), (FILES / "ward.xlsx").read_bytes()):
@@ -127,7 +128,7 @@ def test_bad_files_are_named(check, tmp_path, monkeypatch):
         check(REAL, INVENTED)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_long_table_is_read_in_bounded_memory(check, monkeypatch):
     monkeypatch.setattr(excerpt, "ROWS_MAX", 500)
     rows = "".join(f"Name{number},{number % 80},{number % 997}.5\n" for number in range(400_000))

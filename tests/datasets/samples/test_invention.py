@@ -37,6 +37,7 @@ def invented_columns(invent, rows, seed=1):
     return columns_of(invent(to_csv(rows), seed=seed).files["data.csv"].decode())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 12, 300, 2_000])
 def test_no_cell_is_one_that_only_a_few_records_have(invent, size):
     data = table(patients, size, size)
@@ -47,6 +48,7 @@ def test_no_cell_is_one_that_only_a_few_records_have(invent, size):
         assert [cell for cell in sample[name] if cell and 0 < counts[cell] < 10] == [], name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 def test_ten_records_lie_beyond_each_end_of_a_range(invent, kind):
     data = table(kind, 1, 300)

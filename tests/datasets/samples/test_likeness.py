@@ -84,6 +84,7 @@ HIDING = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", HIDING)
 def test_a_workbook_has_no_place_for_a_record(check, place):
     with pytest.raises(BadSample, match=place):

@@ -226,7 +226,7 @@ specs = st.builds(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(spec=specs)
 def test_to_json_and_back_is_the_same_specification(spec: ChainSpec) -> None:
     again = ChainSpec.from_json(spec.to_json())

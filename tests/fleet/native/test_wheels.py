@@ -44,7 +44,7 @@ async def test_an_agent_gets_a_package_and_its_dependency_from_the_miner(world, 
     assert not world.cluster.fleet.snapshot().dropped
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_miner_downloads_for_the_agent_s_platform_and_only_once(tmp_path, publish):  # noqa: F811
     names = [f"tiny-1-cp313-cp313-manylinux_2_28_{processor}.whl" for processor in ("x86_64", "aarch64")]
     for name in names:

@@ -35,6 +35,7 @@ async def hosts(cluster):
     return hosts
 
 
+@pytest.mark.long
 async def test_every_member_takes_writes_and_reads_them(cluster, hosts):
     app, items = await cluster.chain.app(), b""
     for number, host in enumerate(hosts):
@@ -50,6 +51,7 @@ async def test_every_member_takes_writes_and_reads_them(cluster, hosts):
     assert (await cluster.visit(hosts[2], GET)).data == HEAD + items
 
 
+@pytest.mark.long
 async def test_a_burst_of_writes_at_a_follower_needs_no_heartbeat(cluster, hosts):
     async with asyncio.timeout(30):  # The next eight heartbeats take 40 s.
         answers = await asyncio.gather(*(cluster.visit(hosts[2], post(number)) for number in range(16)))
@@ -112,6 +114,7 @@ async def test_only_the_current_version_of_a_static_site_is_public(cluster, host
             await cluster.ask(hosts[1], wire.GetChunks((chunk,)), key=None)
 
 
+@pytest.mark.long
 async def test_hosts_keep_five_versions_and_obey_only_rising_numbers(cluster, hosts):
     await cluster.visit(hosts[0], post(1))
     for number in range(2, 8):
@@ -136,6 +139,7 @@ async def test_the_log_has_no_queries_or_cookies(cluster, hosts):
     assert (await cluster.ask(hosts[0], wire.GetLogs(first[0]), wire.Logs)).entries == (second,)
 
 
+@pytest.mark.long
 async def test_a_visitor_cannot_drain_the_budget(cluster):
     chain, bucket = cluster.chain, 400_000
     hosts = await cluster.open(use=3 * bucket * PRICE)
@@ -191,6 +195,7 @@ async def test_a_flood_leaves_room_for_other_applications_and_the_owner(cluster,
     assert sum(isinstance(each, wire.Response) for each in answers) == server.OPEN_PER_APP
 
 
+@pytest.mark.long
 async def test_damaged_calls_are_refused_or_answered(cluster, hosts):
     version, read = list_app()
     replica, root = cluster.replica(hosts[0]), cluster.chain.access.genesis_root

@@ -67,7 +67,7 @@ def test_a_liar_gains_no_second_seat(plot):
         assert Usurper(seed, plot=plot).play() == "one seat"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "plot",
     [

@@ -32,7 +32,7 @@ def smaller(load, tmp_path_factory):
     return load(install_tiny(store, num_hidden_layers=1, max_position_embeddings=2048))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("guest", [GUEST, GUIDED_GUEST], ids=["plain", "guided"])
 def test_the_committed_module_is_built_from_its_source(tmp_path, guest):
     build(tmp_path / "guest.wasm", guided=guest == GUIDED_GUEST)
@@ -54,7 +54,7 @@ def test_greedy_records_hold_the_best_tokens_and_the_running_hash(miner, options
     assert (outcome.output, answer.finish_reason) == (records, "length")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("temperature", "top_p"), [(0.3, 1), (1, 1), (2, 1), (1, 0.5)])
 def test_the_sampler_follows_the_softmax(miner, temperature, top_p):
     answer, _ = miner.answer(miner.request(temperature=temperature, top_p=top_p, max_tokens=500))

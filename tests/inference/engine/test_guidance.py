@@ -93,7 +93,7 @@ def random_grammar(chance):
     return Automaton(tuple(Edge(state, at, at, *chance.choice(moves)) for state, at in chosen), marker=0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_ranking_follows_penalties_and_grammar(respell, tmp_path):
     chance = random.Random(0)
     words = ["".join(chance.choices("abc", k=chance.randint(1, 5))) for _ in range(99)]
@@ -115,7 +115,7 @@ def test_the_ranking_follows_penalties_and_grammar(respell, tmp_path):
     assert {1, 7} <= lengths
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("grammar", [None, ANY_TEXT], ids=["all", "the worst tokens"])
 def test_a_large_vocabulary_is_ranked_within_the_fuel_bound(rising, grammar, tmp_path):
     request = guided(rising, Guidance(2000, grammar=grammar), temperature=0, max_tokens=3)

@@ -26,6 +26,7 @@ def start(**options):
     return answer, AnswerUnit(answer)
 
 
+@pytest.mark.long
 @settings(max_examples=50 * CASES, deadline=None)
 @given(st.binary(max_size=40) | st.text(max_size=20).map(str.encode), st.integers(1, 100))
 def test_the_text_does_not_depend_on_how_the_output_is_cut(data, size):

@@ -101,6 +101,7 @@ async def test_a_false_claim_is_banned(serve, honest, fault):
     await assert_true_answer(await serve(altering(honest, change[fault]), honest), banned=[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("liars", [[0], [1], [0, 1]])
 async def test_a_replacement_is_judged_with_its_predecessor(serve, honest, smaller, liars):
     first, second = (smaller if number in liars else honest for number in range(2))

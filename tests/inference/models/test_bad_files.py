@@ -223,7 +223,7 @@ def test_random_damage_to_a_gguf_header(folder):
     assert_varied_lines(outcomes)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("family", [None, "llama", "qwen2"])
 def test_random_values_in_a_folder(folder, family):
     paths = [write_family(folder, family) / "config.json"] if family else sorted(folder.iterdir())

@@ -44,6 +44,7 @@ def gguf_of(folder, divisors=None):
     return write_gguf(folder, folder / "copy.gguf", change=change)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("family", CONFIGS)
 def test_both_file_formats_give_the_recorded_logits_and_one_tokeniser(tmp_path, store, family):
     folder = write_family(tmp_path, family, LLAMA if family == "llama" else QWEN)

@@ -219,6 +219,7 @@ async def expect_ban(world, job, miner, reason):
         await job.choose(0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "reason"),
     [

@@ -64,7 +64,7 @@ def test_the_grammar_and_the_reader_agree(style, options, text, expected):
     assert read(form, text) == read(form, *text) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("style", [QWEN, LLAMA, SMOLLM])
 def test_walks_are_read_and_splits_do_not_matter(style):
     rng = random.Random(1)
@@ -123,7 +123,7 @@ def test_unusable_tools_are_refused(names):
         AnswerForm(QWEN, tools=[Tool(name, "", {}) for name in names], must_call=True)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_costly_tools_get_looser_grammars():
     odd = [Tool(f"t{n}", "", closed(a={"type": "string", "pattern": f"a.{{{n}}}$"})) for n in range(48, 52)]
     form, call = AnswerForm(QWEN, tools=odd + TOOLS), TAGGED.replace('"f"', '"t50"')
@@ -132,7 +132,7 @@ def test_costly_tools_get_looser_grammars():
     assert not allows(form, TAGGED.replace('"a"', '"b"'))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_fifty_ordinary_tools_keep_their_types():
     properties = {"repository": {"type": "string"}, "sort_order": {"enum": ["up", "down"]}, "options": {}}
     tools = [Tool(f"t{n}", "", {"properties": properties, "required": ["repository"]}) for n in range(50)]

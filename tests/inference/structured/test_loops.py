@@ -26,6 +26,7 @@ def string(**keywords):
     return {"type": "string", **keywords}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("schema", "start", "end"),
     [

@@ -68,7 +68,7 @@ def random_schema(rng, is_exact, depth=2):
     return rng.choice(makers[: 5 if not depth else 8 if is_exact else None])()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_walk_is_valid():
     rng = random.Random(1)
     for _ in range(40 * CASES):
@@ -171,6 +171,7 @@ def test_optional_properties_fit_anywhere(optional):
     assert not allows(form, '{"a": 1}')
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("schema", "good", "bad"),
     [

@@ -45,6 +45,7 @@ async def run(world, *blobs):
     return result.cost
 
 
+@pytest.mark.long
 async def test_all_units_run_once_and_a_dropped_input_is_sent_again(world):
     blobs = [bytes([number]) * SIZE for number in range(16)]
     costs = await asyncio.gather(*(run(world, data) for data in blobs))

@@ -98,6 +98,7 @@ async def revert_a_top_up(world):
     return cost
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("returns", [False, True], ids=["displaced", "sent again"])
 async def test_a_reverted_top_up_leaves_the_budget_until_it_returns(world, returns):
     first = await revert_a_top_up(world)

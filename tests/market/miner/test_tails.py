@@ -37,7 +37,7 @@ async def boss(tmp_path, pool, module):
         await made.collect(0, cancel=[1])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("module", [ENDLESS], ids=["endless"])
 async def test_only_a_members_own_session_reads_a_running_unit(boss, monkeypatch):
     monkeypatch.setattr(tails, "MEMBER_SECONDS", 0)

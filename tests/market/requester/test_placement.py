@@ -44,7 +44,7 @@ def job_on(miners, may_grow=True):
     return audited(miners[:4], spare=miners[4:], audit=0, may_grow=may_grow)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_long_job_reaches_the_large_machines():
     async with job_on(machines(*[2] * 8, 16, 16)) as user:
@@ -59,7 +59,7 @@ async def test_a_long_job_reaches_the_large_machines():
     assert view.seconds < 80
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_job_stops_growing_at_sixteen_miners():
     async with job_on(machines(*[1] * 20)) as user:

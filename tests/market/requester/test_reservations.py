@@ -105,6 +105,7 @@ async def test_an_estimate_avoids_the_failed_attempt() -> None:
         assert not any(each.attempts for each in wanted)
 
 
+@pytest.mark.long
 async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> None:
     price, attempt = 2 * HEAVY * PRICE, 2 * UNIT_FUEL_MAX * PRICE
     # The heavy calls cannot be predicted, so both are attempted.
@@ -129,6 +130,7 @@ async def test_a_small_call_after_a_large_one_is_paid_from_what_is_left() -> Non
         assert [each.future.exception() is None for each in wanted] == [True, False, True, True]
 
 
+@pytest.mark.long
 async def test_more_money_gives_more_results() -> None:
     price = 2 * HEAVY * PRICE
     async with running_job(miners(), local_runs=TruthfulRuns(), budget=price + price // 4) as job:

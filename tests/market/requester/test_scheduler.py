@@ -184,7 +184,7 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_own_runs", [True, False])
 @given(steps=STEPS, replicas=st.integers(1, 3), assignments=st.integers(3, 4))
 @settings(max_examples=120)

@@ -89,6 +89,7 @@ def test_a_change_through_a_memory_map_does_not_count(bench):
     assert left_by(bench, source, is_python=True)[0] == {"state": b"good"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "reason"),
     [

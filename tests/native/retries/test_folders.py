@@ -52,6 +52,7 @@ def train(place, fails=True):
             raise RuntimeError("interrupted")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checkpoint", ["run/", Path("run")])
 def test_a_folder_gives_the_files_of_an_uninterrupted_run(checkpoint):
     with local(checkpoint=checkpoint, retries=3, output="out") as executor:
@@ -61,6 +62,7 @@ def test_a_folder_gives_the_files_of_an_uninterrupted_run(checkpoint):
     assert files_in("out/run") == files_in("whole")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_a_folder_outlasts_its_script_and_is_shown_by_a_failed_future():
     def run():
@@ -110,6 +112,7 @@ def test_a_folder_outlasts_a_time_limit_but_new_times_are_no_progress():
     assert (future.attempts, files_in(future.checkpoint)) == (3, {"a": "same\n"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("place", "checkpoint"), [(".", "epoch"), ("run", "run/epoch")])
 def test_a_warning_names_the_files_that_were_dropped_beside_one_file(place, checkpoint):
     def attempt():
@@ -139,6 +142,7 @@ def test_nothing_warns_if_the_next_attempt_starts_anew_or_misses_nothing():
     assert (failing.attempts, failing.record.reports) == (2, b"")
 
 
+@pytest.mark.long
 def test_a_miner_that_lists_no_dropped_files_is_not_used_silently(monkeypatch):
     def like_release_4(keeper, spool, *_, **__):
         keeper._stop()

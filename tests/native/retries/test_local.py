@@ -55,6 +55,7 @@ def spell(word):
     raise ValueError("not yet")
 
 
+@pytest.mark.long
 def test_each_call_of_a_map_continues_from_its_own_checkpoint():
     with local(retries=2, checkpoint="state") as executor:
         assert list(executor.map(spell, ["ab", "c", "c"])) == ["ab", "c", "c"]
@@ -70,6 +71,7 @@ def test_only_a_checkpoint_that_is_written_in_place_brings_a_warning():
     ]
 
 
+@pytest.mark.long
 def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
     with local(retries=1, checkpoint=Path("state")) as executor:
         future = executor.submit(spell, "abc")
@@ -118,6 +120,7 @@ def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsy
     assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == ["once", "follows]"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["w", "wb", "r+b", "a"])
 def test_a_write_that_an_exception_ends_does_not_count(mode):
     def tear():
@@ -218,6 +221,7 @@ def test_a_shutdown_ends_endless_retries(how):
     assert all(future.cancelled() or isinstance(future.exception(0), ProgramFailed) for future in futures)
 
 
+@pytest.mark.long
 def test_a_script_that_ends_waits_for_the_retries_of_a_dropped_executor():
     script = (
         "import noria; noria.NativeExecutor.local(retries=2, checkpoint='state')"

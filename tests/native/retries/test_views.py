@@ -77,6 +77,7 @@ def test_a_view_keeps_its_dropped_executor_open():
     assert view.submit_command(["echo"]).result() == b"\n"
 
 
+@pytest.mark.long
 def test_a_large_call_has_the_machine_alone_and_keeps_its_turn(executor):
     command = ["sh", "-c", "date +%s%N; sleep 0.1; date +%s%N"]
     calls = [

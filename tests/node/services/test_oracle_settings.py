@@ -71,7 +71,7 @@ def test_a_local_network_changes_only_the_lines_of_the_oracle(tmp_path):
         change_settings(network, settings)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_node_without_the_oracle_loads_only_the_name_of_its_protocol():
     code = "import sys, noria.node.view, noria.rpc.server; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()

@@ -78,7 +78,7 @@ def stored(folder: Path, document: object) -> Path:
     return path
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("document", [SCRYPT, PBKDF2], ids=["scrypt", "pbkdf2"])
 def test_the_standards_vectors(tmp_path: Path, document: dict[str, Any]) -> None:
     key = read_keystore(stored(tmp_path, document), PASSWORD)

@@ -162,6 +162,7 @@ def final_epoch(folder: Path) -> int:
         db.close()
 
 
+@pytest.mark.long
 def test_a_right_chain_is_verified_from_its_bytes(honest: Path) -> None:
     found = verified(honest)
     assert [each.stored.height for each in found] == list(range(1, len(rows(honest)) + 1))
@@ -245,6 +246,7 @@ CHANGES: dict[str, tuple[Callable[[Block], bytes], str]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CHANGES)
 def test_changed_bytes_of_a_block_are_named_with_it(node: Path, name: str) -> None:
     make, wanted = CHANGES[name]

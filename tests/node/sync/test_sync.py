@@ -343,7 +343,7 @@ def test_a_longer_chain_that_is_not_the_better_one_is_looked_at_once() -> None:
     run_virtually(story())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("last", [400, 700, 899, 900, 901])
 def test_a_shorter_chain_that_is_the_better_one_is_found(last: int) -> None:
     async def story() -> None:
@@ -576,7 +576,7 @@ def test_a_peer_that_claims_to_be_just_ahead_does_not_slow_sync() -> None:
     run_virtually(story())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_a_node_cannot_take_of_its_only_peer_costs_few_requests() -> None:
     async def story() -> None:
         for part in HOLDING[:-1]:

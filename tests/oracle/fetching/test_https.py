@@ -72,6 +72,7 @@ async def test_an_error_status_is_a_page(site, fetcher):
     assert (page.status, page.content, page.date, page.age) == (503, b"down", 0, 90)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", BAD_PAGES)
 async def test_a_bad_page_is_refused_and_does_not_affect_the_next(site, fetcher, case):
     rule, site.pages["/bad"] = BAD_PAGES[case]

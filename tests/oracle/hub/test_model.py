@@ -246,4 +246,4 @@ class Hub(RuleBasedStateMachine):
 Hub.TestCase.settings = settings(
     max_examples=12 * CASES, stateful_step_count=40, suppress_health_check=list(HealthCheck)
 )
-TestHub = pytest.mark.slow(Hub.TestCase)
+TestHub = pytest.mark.long(Hub.TestCase)

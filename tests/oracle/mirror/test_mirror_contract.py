@@ -31,6 +31,7 @@ async def assert_reads_match(world, mirror, feed=FEED):
         assert await read(world.operator, mirror, *call) == await read(world.main, feed.address, *call), call
 
 
+@pytest.mark.long
 async def test_every_read_gives_what_the_feed_gives(world):
     mirror = (await world.keep()).address
     await assert_reads_match(world, mirror)

@@ -154,6 +154,7 @@ async def test_a_collector_refuses_outsiders_replays_nonsense_and_floods(tmp_pat
         assert collector.fetches == 0
 
 
+@pytest.mark.long
 @virtual
 async def test_a_silent_panel_is_drawn_again_unless_the_page_is_at_fault(tmp_path):
     async with panel_network(tmp_path, 32) as net:

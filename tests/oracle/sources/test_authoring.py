@@ -112,7 +112,7 @@ def test_a_private_api_needs_the_flag(oracle, tmp_path):
         assert not own.requests
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_publish_spends_money_once_and_only_after_the_check(oracle):
     source = Source(URL, path="$.id")
     source.save("id.json")

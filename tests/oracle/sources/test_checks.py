@@ -139,7 +139,7 @@ def test_a_volume_or_an_id_is_not_a_time(path, page):
     assert mistakes(with_paths(path), page) == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(json_values, json_values, json_values)
 def test_any_series_gives_printable_warnings(row, cell, column):
     for path in ("$.s[1][1]", "$.o[1].p"):

@@ -91,13 +91,14 @@ def test_a_forged_record_is_refused(change, words):
         replayed(replace(RECORD, **change).encode())
 
 
+@pytest.mark.long
 def test_a_record_cannot_bring_its_own_program():
     arguments = archive.pack_arguments((), archive.parse(RECORD.encode()).call)
     with pytest.raises(InvalidRecord, match="unknown program"):
         replayed(archive.join(capture(max).part, arguments))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=200 * CASES)
 @given(mutations(RECORD.encode()) | mutations(RECORD.encode(), len(archive.parse(RECORD.encode()).function)))
 def test_a_damaged_record_is_refused_or_differs_only_in_its_pages(data):

@@ -51,7 +51,7 @@ def test_numbers_are_exact_and_round_half_to_even(content, number, sandbox):
     assert_the_sandbox_agrees(source, reading, sandbox)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(numerals, st.integers(0, 12))
 def test_numbers_agree_with_the_decimal_module(numeral, decimals):
     expected = round(Decimal(numeral).scaleb(decimals, Context(prec=200)))

@@ -147,6 +147,7 @@ async def test_leave_keeps_the_tokens_of_a_blocked_owner_movable(alice):
     assert await on_main(alice, token, FRIEND) == 10 * 10**18
 
 
+@pytest.mark.long
 async def test_a_token_that_always_returns_false_blocks_nobody(alice):
     token = await deploy(alice, quirky=True)
     await bring(alice, token, "10")
@@ -154,6 +155,7 @@ async def test_a_token_that_always_returns_false_blocks_nobody(alice):
     assert [each.amount for each in (await leave(alice)).arrived] == [10 * 10**18]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_fork", [True, False])
 async def test_the_last_leaver_takes_less_of_a_token_that_charges_its_sender(alice, has_fork):
     token = await deploy(alice, quirky=True)

@@ -186,7 +186,7 @@ async def test_a_withdrawal_that_the_operator_drops_is_forced_and_runs_once(alic
     assert await on_main(alice, address, FRIEND) == 4 * 10**6
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_leave_takes_every_token_past_a_dead_operator(alice):
     dollar, taxed = await deploy(alice), await deploy(alice, quirky=True)
     await bring(alice, dollar, "10")

@@ -61,6 +61,7 @@ def answering(data):
     return running_script(handle)
 
 
+@pytest.mark.long
 async def test_generated_requests_get_the_same_answers_as_from_the_server_itself(start, ask):
     scene = await start(running_uvicorn(mirror))
 

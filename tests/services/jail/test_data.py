@@ -65,7 +65,7 @@ def version_after(store: Store, root: Path, changes):
     return store.version({name + "/" * (found[name] is None): found[name] or b"" for name in leaves})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
 @given(shipments, st.lists(edits, min_size=1, max_size=3), shipments)
 def test_a_copy_restores_the_folder_and_scanning_a_layout_changes_nothing(shipped, rounds, next_shipped):
@@ -151,7 +151,7 @@ def dig(folder: Path, depth: int) -> None:
         Path("ff").write_bytes(b"deep")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_deepest_path_is_copied_and_a_deeper_one_is_refused(tmp_path):
     store = Store()
     version = store.version({})

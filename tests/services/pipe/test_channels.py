@@ -26,7 +26,7 @@ async def echo_or_flood(peer, opening, channel):
     await echo(peer, opening, channel)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3 * CASES))
 @virtually
 async def test_200_channels_lose_and_double_nothing_beside_a_stalled_reader(seed):

@@ -121,7 +121,7 @@ async def test_credit_without_pulls_does_not_fill_the_host():
     assert server._pool.free == limits.SERVER_POOL_BYTES
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_pipes_to_many_services_on_one_host_stay_within_its_limits():
     pacer, bucket, open_calls, counts = Pacer(), RateLimit(WORK_LIMITS.peer_requests), [], []
@@ -147,7 +147,7 @@ async def test_pipes_to_many_services_on_one_host_stay_within_its_limits():
     assert max(counts) <= WORK_LIMITS.peer_requests_open - HOST_CALLS_MAX
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("is_relayed", [False, True])
 async def test_the_real_transport_carries_channels_also_across_a_relays_cuts(is_relayed):
     protocol, dials = service_protocol(bytes(32)), []

@@ -12,7 +12,7 @@ from tests.simulation.jobs.steps import Cut, Pause, Wait
 from tests.simulation.kernel.client import simulate
 from tests.simulation.kernel.trace import TRACE
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 CALL_ENDS = r"agent\d +call \d ends"
 """The miner also repeats each ticket's first unit."""
 KILLED_WHILE_LEAVING = [Cluster(seconds=(1,), cores=(1,)), Wait(), StopAgent(0, killed_at_write=1), Pause(1)]

@@ -21,7 +21,7 @@ from tests.simulation.jobs.sweep import LIMIT, Collect, Run, Sweep, User
 from tests.simulation.jobs.test_stories import ONE_PAID_AND_ONE_LATE, check, errors_of, has_said
 from tests.simulation.kernel.processes import current
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 async def begin(world, sweep, *steps):

@@ -12,7 +12,7 @@ from tests.simulation.jobs.laptop import WALLET, Laptop
 from tests.simulation.jobs.miners import Miner, start_chain
 from tests.simulation.kernel.client import simulate
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 def verified(_):

@@ -20,7 +20,7 @@ from tests.simulation.jobs.sweep import LIMIT, Collect, Run, Sweep
 from tests.simulation.kernel.client import simulate
 from tests.simulation.kernel.trace import TRACE
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 LEAVE_AND_MISS_THE_DEADLINE = [Wait(), StayAway(), Pause(15)]
 # The first call is paid. The second one ends after the deadline, so its miner holds it for payment.
 ONE_PAID_AND_ONE_LATE = [

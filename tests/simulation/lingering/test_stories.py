@@ -25,7 +25,7 @@ from tests.simulation.lingering.desk import COST, Market
 from tests.simulation.lingering.scenario import play
 from tests.simulation.lingering.steps import Cancel, KillGuard, Pay, Reboot, Script
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 LINGERS = [Market(1), Script(linger=5), Wait()]
 
 

@@ -25,7 +25,7 @@ from tests.simulation.services.scenario import SCENARIO
 from tests.simulation.services.story import InSandbox
 from tests.simulation.services.variants import VARIANTS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 CAUGHT = {
     "a_lone_host_tells_the_version": (
         "visitors widen only by --visitors",

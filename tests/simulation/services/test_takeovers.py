@@ -30,7 +30,7 @@ STORIES = []
 
 
 def story(function):
-    STORIES.append(pytest.param(function, id=function.__name__, marks=pytest.mark.slow))
+    STORIES.append(pytest.param(function, id=function.__name__, marks=pytest.mark.long))
     return function
 
 

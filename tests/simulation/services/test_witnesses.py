@@ -50,7 +50,7 @@ async def a_host_without_its_disk_is_no_second_witness(stage):
     assert any("only one host" in line for line in said.warnings)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "story",
     [

@@ -64,7 +64,7 @@ def check(folder: Path) -> None:
         assert not list((folder / "quarantine").iterdir())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_killed_writers_leave_whatever_they_acknowledged_and_no_half_blob(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     acknowledged: list[str] = []

@@ -248,6 +248,7 @@ def raises_own(n: int) -> None:
 async def coroutine() -> None: ...
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("function", "positional", "named"),
     [

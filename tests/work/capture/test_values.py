@@ -449,7 +449,7 @@ def test_arbitrary_bytes_decode_canonically_or_are_refused(data: bytes) -> None:
     assert encode(value, classes=CLASSES) == data
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(anything, st.data())
 def test_damaged_encodings_decode_canonically_or_are_refused(value: Any, draw: Any) -> None:
     data = bytearray(encode(value, classes=CLASSES))

@@ -130,7 +130,7 @@ def folders(draw):
     return packed(raw_manifest(*entries), dict.fromkeys(chunks) if draw(st.integers(0, 4)) else chunks)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=300 * CASES)
 @given(damaged(folders() | st.just(PACKED) | manifests().map(lambda each: packed(each, []))) | st.binary())
 def test_the_parser_accepts_exactly_the_valid_folders(echo, data):

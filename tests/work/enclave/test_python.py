@@ -51,6 +51,7 @@ def guess(number):
     return number == 7
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [diagnosis, bits, dose, report, guess])
 def test_the_host_sees_the_same_for_all_small_inputs(host, key, ordinary, function):
     captured, seen, exact = capture(function), set(), set()

@@ -51,6 +51,7 @@ def local(compiled):
         yield pool
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "case", [pytest.param(name, marks=[pytest.mark.slow] if "output" in name else []) for name in CASES]
 )

@@ -38,6 +38,7 @@ def test_workers_end_when_their_pool_is_killed(
         assert_gone(worker)
 
 
+@pytest.mark.long
 def test_workers_end_although_a_forked_process_holds_their_sockets(
     tmp_path: Path, started: list[Program]
 ) -> None:

@@ -219,6 +219,7 @@ def test_an_error_number_as_a_plain_value_warns_and_the_remedy_works(run, tmp_pa
         read_script(tmp_path / "script.py")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["2023-06-01T08:00+02:00", "2023-06-01T08:00Z"])
 def test_a_time_that_dateutil_parsed_comes_back(run, text):
     moment = parser.parse(text)

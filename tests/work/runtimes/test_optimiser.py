@@ -81,6 +81,7 @@ def test_the_stack_limit_is_met_at_the_same_call(programs):
     assert [same_end(programs, nest, depth).status for depth in (100, 50_000)] == [0, 4]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("function", "status"), [(nest, 0), (read_beyond_the_memory, 1)])
 def test_the_fuel_runs_out_at_the_same_limits(programs, function, status):
     needed = same_end(programs, function, 100).fuel

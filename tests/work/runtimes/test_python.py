@@ -48,6 +48,7 @@ def result(runtime: Runtime, function: Callable[..., Any], *arguments: Any) -> A
     return decode_result(done.output, call.classes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", library_calls.CALLS, ids=lambda call: call.__name__)
 def test_the_library_does_what_it_does_here(runtime: Runtime, call: Callable[[], object]) -> None:
     assert result(runtime, call) == call()

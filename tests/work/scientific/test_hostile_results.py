@@ -169,7 +169,7 @@ def count_accepted(encodings):
     return accepted
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::noria.work.science_patches.parts.PartNotSent")
 def test_changed_bytes_give_a_value_or_a_named_error():
     chance, valid = random.Random(1), [*map(item, VALUES)]

@@ -89,6 +89,7 @@ LIES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", LIES)
 @in_world()
 async def test_a_job_opens_once_and_the_liar_is_named(world, lie):
@@ -129,6 +130,7 @@ async def test_only_liars_give_an_error_and_never_a_value(world):
         await laptop.balance(USER.address)
 
 
+@pytest.mark.long
 @in_world()
 async def test_an_old_chain_is_refused_and_left_for_a_current_one(world):
     await world.network.run_to(110)

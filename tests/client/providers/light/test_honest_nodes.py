@@ -79,7 +79,7 @@ async def test_pending_transactions_count_and_have_their_own_receipts(world):
     assert await laptop.result(second) == await world.honest.result(second) is not None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @in_world(miners=4)
 async def test_lag_and_reorganisation_are_no_lies(world):
     network, (first, second, third, _) = world.network, world.nodes

@@ -130,7 +130,7 @@ def test_the_probability_falls_to_the_share():
     assert [audit_probability(0.05, n) for n in (0, 9, 10, 16, 20, 999)] == [1, 1, 0.1, 1 / 16, 0.05, 0.05]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_audits_are_drawn_after_the_receipt_and_look_like_other_units(monkeypatch, journal):
     dice, miners = Dice(monkeypatch, 20), four()
@@ -271,7 +271,7 @@ async def test_an_honest_straggler_is_not_banned_for_a_faster_lie(dice, journal,
     check_evidence(journal, user.banned(), "local")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("error", [BudgetSpent, JobClosed, JobError])
 @virtually
 async def test_results_that_cannot_run_again_are_reported(dice, monkeypatch, error):
