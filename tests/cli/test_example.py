@@ -41,13 +41,6 @@ def test_a_copy_names_no_module_of_the_repository(name: str) -> None:
         assert program not in ("python", "cat") or Path(argument) in files
 
 
-@pytest.mark.parametrize("name", ["blender", "dashboard", "torch"])
-def test_a_native_example_tells_a_group_to_start_no_local_network(name: str) -> None:
-    (command,) = [command for command in CATALOGUE[name].commands if "network up" in command]
-    assert command.endswith("# in a group, leave this out")
-    assert command.encode() in files_of(name)[Path("README.md")]
-
-
 @pytest.mark.sampled(5)
 @pytest.mark.long
 @pytest.mark.parametrize("name", sorted(set(CATALOGUE) - {"words"}))

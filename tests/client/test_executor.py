@@ -226,12 +226,13 @@ def test_wait_for_all_and_not_too_long(executor: LocalExecutor) -> None:
 
 
 def test_as_completed(executor: LocalExecutor) -> None:
-    slow: Future[Any] = executor.submit(tasks.spin, SHORT)
+    slow = executor.submit(tasks.endless)
     quick: Future[Any] = executor.submit(tasks.multiply, 7, 6)
     others = [settled("cancelled"), settled("failed"), settled("done")]
-    order = list(as_completed([slow, *others, quick, slow], PATIENCE))
-    assert set(order) == {slow, quick, *others}
-    assert order.index(quick) < order.index(slow)
+    completed = as_completed([slow, *others, quick, slow], PATIENCE)
+    assert {next(completed) for _ in range(4)} == {quick, *others}
+    assert slow.stop()
+    assert list(completed) == [slow]
     with pytest.raises(TimeoutError, match=r"1 \(of 1\) futures unfinished"):
         list(as_completed([endless := executor.submit(tasks.endless)], 0.05))
     assert endless.stop()

@@ -125,6 +125,14 @@ async def test_an_update_warns_of_a_takeover_that_happens_meanwhile(leader, monk
     assert warnings == [True] * (leader != LEADER)
 
 
+@pytest.mark.parametrize("state", [None, Folder([])], ids=["an update", "a restore"])
+async def test_only_an_update_advises_replacing_the_files_that_the_server_has_changed(state, monkeypatch):
+    monkeypatch.setattr(hosted_service, "hidden_files", AsyncMock(return_value=["db.json"]))
+    hosted = await update(monkeypatch, {}, [None], state=state)
+    warnings = ["db.json. To replace one" in call.args[0] for call in hosted.report.call_args_list]
+    assert warnings == [True] * (state is None)
+
+
 async def update(monkeypatch, before, failures, back=None, **options):
     monkeypatch.setattr(hosted_service, "ServiceHosts", lambda *_: AsyncMock())
     monkeypatch.setattr(hosted_service, "await_serving", AsyncMock(side_effect=failures))

@@ -371,7 +371,9 @@ class HostedService:
         if failure is None:
             hidden = []
             try:
-                hidden = await self._warn_of_hidden(new.folder)
+                # A backup's changed files are the data that the owner wants back.
+                if state is None:
+                    hidden = await self._warn_of_hidden(new.folder)
             except Error as error:  # The version serves, so the command must not fail.
                 self._report(f"warning: it is not known whether changed files hide yours: {error}")
             return Serving(dataclasses.replace(installed, hidden=hidden), new.settings)
