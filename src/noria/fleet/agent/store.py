@@ -166,7 +166,7 @@ def private_folder(parent: Path) -> Iterator[Path]:
 
 
 def _delete_all_but_lock(folder: Path) -> None:
-    """The lock must go last: if this agent is killed meanwhile, the next one finds the folder by it."""
+    """Keep the lock, by which the next agent finds the folder if this one is killed meanwhile."""
     for path in list(folder.iterdir()):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)
