@@ -102,6 +102,6 @@ def test_each_setting_has_its_default_and_meaning() -> None:
 
 def test_the_page_lists_each_other_variable() -> None:
     sources = "".join(read(path) for path in PACKAGE.rglob("*.py") if "_example-files" not in path.parts)
-    used = set(re.findall(r'"(NORIA_[A-Z_]+)"', sources))
+    used = set(re.findall(r'"(NORIA_[A-Z_]*[A-Z])"', sources))
     listed = {row[0].strip("`") for row in table_rows(read(DOCS / "reference/settings.md"))}
     assert listed <= used <= listed | {f"NORIA_{field.name.upper()}" for field in fields(NodeConfig)}

@@ -68,11 +68,7 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
             "state": record.state.name.lower(),
         }
         if record.state != State.OPEN:
-            rows, service = await _ask_closed(links, record, keys)
-            text = f"{name} is {_standing(record)}"
-            if not rows:
-                return Output(text, fields)
-            return Output(f"{text}\n{render.fields(rows)}", fields | {"service": service})
+            return await _closed_output(links, record, keys, fields)
         found = await read_status(links, record)
         rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
     if found.working < 3:
@@ -178,6 +174,14 @@ async def _ask_service(
     standing = await hosts.standing(with_former=True)
     expelled = await hosts.expelled(record)
     return service_rows(standing, expelled), service_fields(standing, expelled)
+
+
+async def _closed_output(links: Links, record: App, keys: KeyOptions, fields: dict[str, object]) -> Output:
+    text = f"{record.name} is {_standing(record)}"
+    rows, service = await _ask_closed(links, record, keys)
+    if not rows:
+        return Output(text, fields)
+    return Output(f"{text}\n{render.fields(rows)}", fields | {"service": service})
 
 
 async def _ask_closed(

@@ -149,13 +149,7 @@ def up(
         member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
         member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
-    if foreground:
-        raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
-    if no_gateway or any(value not in (None, []) for value in asdict(gateway).values()):
-        raise BadArgument(
-            f"the options of a gateway apply only to a group, and {folder} holds none: remove them, because "
-            "a local network's first node is a gateway already"
-        )
+    _check_for_local(folder, gateway, no_gateway=no_gateway, foreground=foreground)
     options = LocalOptions(
         nodes=nodes,
         units=units,
@@ -301,6 +295,16 @@ def partition(
     names = split_network(network, [group.split(",") for group in groups or []])
     note("all nodes can connect again" if heal else " | ".join(map(", ".join, names)))
     return Output("", {"groups": names})
+
+
+def _check_for_local(folder: Path, gateway: GatewayOptions, *, no_gateway: bool, foreground: bool) -> None:
+    if foreground:
+        raise BadArgument(f"--foreground applies only to a group, and {folder} holds none: remove it")
+    if no_gateway or any(value not in (None, []) for value in asdict(gateway).values()):
+        raise BadArgument(
+            f"the options of a gateway apply only to a group, and {folder} holds none: remove them, because "
+            "a local network's first node is a gateway already"
+        )
 
 
 def _check_for_group(
